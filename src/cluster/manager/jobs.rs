@@ -93,7 +93,7 @@ fn conversion_of(replica: &ReplicaHandle) -> Option<JobView> {
 /// The job that brings a replica in sync, if it needs one.
 fn job_of(replica: ReplicaView) -> Option<JobView> {
     let (kind, state) = match (replica.id, &*replica.state) {
-        (None, _) | (_, "in_sync" | "followed") => return None,
+        (None, _) | (_, "in_sync" | "followed" | "leaving" | "released") => return None,
         (_, "copying" | "catching_up") => ("repair", "running"),
         (_, "quarantined" | "lost" | "failing") => ("repair", "waiting"),
         _ => ("repair", "queued"),

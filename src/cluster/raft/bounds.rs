@@ -61,6 +61,7 @@ pub(super) fn check(command: &Command, bytes: usize) -> Result<()> {
         | Command::Adopt { .. }
         | Command::SetWeight { .. }
         | Command::Promote { .. }
+        | Command::Depart { .. }
         | Command::RemoveReplica { .. }
         | Command::SetEmbedded { .. }
         | Command::TruncateLog(_) => return check_record(bytes),
@@ -116,7 +117,11 @@ pub fn check_bounds(command: &CatalogCommand) -> Result<()> {
         | C::SetSystemCluster(_)
         | C::AlterUser { .. }
         | C::Joins(
-            JoinChange::AddToken(..) | JoinChange::RevokeToken(_) | JoinChange::UseConsent(..),
+            JoinChange::AddToken(..)
+            | JoinChange::RevokeToken(_)
+            | JoinChange::UseConsent(..)
+            | JoinChange::Release(_)
+            | JoinChange::Rejoin(_),
         )
         | C::Defaults(..)
         | C::DropUser { .. }

@@ -163,7 +163,11 @@ fn payers(catalog: &Catalog, command: &CatalogCommand) -> Option<Vec<UserId>> {
         | C::BindName { cluster, .. } => owner(cluster),
         // These replace a value of bounded size, or keep the nodes running.
         C::Joins(
-            JoinChange::SetUsers(_) | JoinChange::SetNetworks(_) | JoinChange::UseConsent(..),
+            JoinChange::SetUsers(_)
+            | JoinChange::SetNetworks(_)
+            | JoinChange::UseConsent(..)
+            | JoinChange::Release(_)
+            | JoinChange::Rejoin(_),
         )
         | C::AddNode { .. }
         | C::DismissNode(_)

@@ -360,6 +360,7 @@ impl CatalogCommand {
                 Format::SIMULATED
             }
             CatalogCommand::ApiKeys(ApiKeyChange::Add(_, key)) if !key.is_signed() => Format::V0_7,
+            CatalogCommand::Joins(JoinChange::Release(_) | JoinChange::Rejoin(_)) => Format::V0_7,
             _ => Format::OLDEST,
         }
     }

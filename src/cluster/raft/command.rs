@@ -6,6 +6,7 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::change::{SchemaChange, SchemaStep};
 use pyql_catalog::group::Format;
+use pyql_catalog::life::Departure;
 use pyql_catalog::original::SourceDefinitions;
 use pyql_catalog::placement::Assignment;
 use pyql_catalog::{ReplicaLocation, ReplicaState, SequenceValue, Settled, Soundness};
@@ -87,7 +88,7 @@ pub enum Command {
         /// The transaction to skip. If it is the last schema change, that change is reverted.
         transaction: TransactionId,
     },
-    /// A replica changes its state.
+    /// The leader's [decision](pyql_catalog::life::Decision) about a replica.
     Replica {
         /// Must be the data cluster of this log, or the command is refused.
         cluster: ClusterId,
@@ -103,7 +104,7 @@ pub enum Command {
         /// Tells operators why the replica is not in sync.
         reason: Option<String>,
         /// Replaces what is recorded.
-        #[serde(default, skip_serializing_if = "Soundness::is_unknown")]
+        #[serde(default, skip_serializing_if = "Soundness::is_omitted")]
         soundness: Soundness,
     },
     /// Adds an empty replica to a data cluster. If the endpoint already has one, updates its
@@ -145,6 +146,15 @@ pub enum Command {
         /// The command is refused with 42704 if there is no such replica.
         replica: ReplicaId,
     },
+    /// An external replica takes a step on its way out.
+    Depart {
+        /// Must be the data cluster of this log, or the command is refused.
+        cluster: ClusterId,
+        /// The command is refused with 42704 if there is no such replica.
+        replica: ReplicaId,
+        /// Repeating a step has no effect.
+        step: Departure,
+    },
     /// Removes a replica that is not the last in sync. Its tables stay.
     RemoveReplica {
         /// Must be the data cluster of this log, or the command is refused.
@@ -177,6 +187,7 @@ impl Command {
     pub fn format(&self) -> Format {
         match self {
             Command::Catalog(change) => change.command.format(),
+            Command::Depart { .. } => Format::V0_7,
             _ => Format::OLDEST,
         }
     }

@@ -33,6 +33,7 @@ pub mod inlined;
 pub mod joins;
 pub mod key_rotation;
 pub mod leaving;
+pub mod life;
 pub mod named;
 mod namespace;
 mod naming;
@@ -77,10 +78,9 @@ use pyql_types::id::{
 use serde::{Deserialize, Serialize};
 
 use group::{Format, Version};
+pub use life::{ReplicaState, Soundness};
 use placement::{Assignment, GroupRecord, Labels, Placement, Tombstone};
-pub use replica::{
-    Agent, DatabasePlace, EngineKind, Replica, ReplicaLocation, ReplicaState, Soundness,
-};
+pub use replica::{Agent, DatabasePlace, EngineKind, Replica, ReplicaLocation};
 use schema::Schema;
 use shared_map::SharedMap;
 
@@ -579,6 +579,19 @@ impl ClusterState {
     /// Whether a replica is on a node to which the data cluster is no longer assigned.
     pub fn is_retiring(&self, location: &ReplicaLocation) -> bool {
         matches!(location, ReplicaLocation::Embedded(node) if self.assignment.on(*node).is_none())
+    }
+
+    /// What the transitions of a replica depend on.
+    pub fn surroundings(&self, replica: &Replica) -> life::Surroundings {
+        let home = match &replica.location {
+            ReplicaLocation::Remote(_) => life::Home::External,
+            location if self.is_retiring(location) => life::Home::RetiringNode,
+            ReplicaLocation::Embedded(_) => life::Home::Node,
+        };
+        life::Surroundings {
+            home,
+            has_other_in_sync: self.in_sync().any(|other| other.id != replica.id),
+        }
     }
 
     /// The replicas in the state [`ReplicaState::InSync`].

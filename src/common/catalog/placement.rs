@@ -11,7 +11,8 @@ use pyql_macros::Msgpack;
 use pyql_types::id::{ClusterId, Index, NodeId, ReplicaId, UserId};
 use serde::{Deserialize, Serialize};
 
-use super::replica::{Replica, ReplicaLocation, ReplicaState};
+use super::life::ReplicaState;
+use super::replica::{Replica, ReplicaLocation};
 use super::scaling::ScalingDecision;
 use super::{Catalog, Cluster, Node};
 

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::adoption::Share;
 use super::consent::{Consent, DIFFERENT_VIEWS, SOURCE_RULES};
+pub use super::life::Phase;
 use super::role::PREDEFINED;
 use super::schema::Schema;
 
@@ -114,25 +115,6 @@ impl Carried {
     }
 }
 
-/// Which side accepts writes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Msgpack)]
-pub enum Phase {
-    /// Definitions and rows are being copied, and clients see none of them.
-    Importing,
-    /// The source accepts writes, and the data cluster receives them.
-    Following,
-    /// The source accepts writes that cannot be followed, so clients see no tables.
-    Standby,
-    /// The source's write fence may be closed. Neither side is sure to accept writes.
-    CuttingOver,
-    /// The data cluster accepts writes, and the source is a replica.
-    Serving,
-    /// The data cluster has stopped accepting writes, and the source's write fence is still closed.
-    CuttingBack,
-    /// The data cluster has left its tables to a former replica for good.
-    HandedOver,
-}
-
 /// The options of `pyql.cutover`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Msgpack)]
 pub struct CutoverOptions {
@@ -188,21 +170,6 @@ pub struct VerifiedTable {
     /// Some of the rows that differ, each as its key and the kind of difference, and the columns that
     /// were not compared.
     pub differences: Vec<String>,
-}
-
-impl Phase {
-    /// The name that operators see, such as `cutting over`.
-    pub fn name(self) -> &'static str {
-        match self {
-            Phase::Importing => "importing",
-            Phase::Following => "following",
-            Phase::Standby => "standby",
-            Phase::CuttingOver => "cutting over",
-            Phase::Serving => "serving",
-            Phase::CuttingBack => "cutting back",
-            Phase::HandedOver => "handed over",
-        }
-    }
 }
 
 impl Source {

@@ -130,6 +130,8 @@ impl Sender {
         }
         let is_ahead = self.handle.status.lock().ahead_of.is_some();
         match replica.state {
+            // Whoever releases its database may be changing the tables.
+            ReplicaState::Leaving | ReplicaState::Released => false,
             _ if is_ahead => Box::pin(self.hold_ahead(&replica)).await,
             ReplicaState::InSync => self.keep_in_sync(&replica).await,
             // A quarantined replica waits for an operator. A followed source sends changes instead

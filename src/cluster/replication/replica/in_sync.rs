@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::life::Departure;
 use pyql_catalog::{Replica, ReplicaState, Soundness};
 use pyql_raft::command::Command;
 use pyql_types::id::{Incarnation, Index, ReplicaId};
@@ -273,6 +274,26 @@ impl InSyncSet<'_> {
             .acks
             .with_results(|results| results.forget(source.id));
         source.update(|status| status.progress = None);
+        replicas.compare_results();
+        Ok(())
+    }
+
+    /// Logs a step of an external replica on its way out. Fails if its state does not allow the step,
+    /// and with 55000 until all nodes know these states.
+    pub async fn depart(self, replica: ReplicaId, step: Departure) -> Result<()> {
+        let replicas = self.replicas;
+        // The lease ends first, because writes stop waiting for the replica as soon as the log has
+        // its new state.
+        let _withheld = match step {
+            Departure::Leave => replicas.leases().withhold(replica).await,
+            Departure::Stay | Departure::Release => None,
+        };
+        let command = Command::Depart {
+            cluster: replicas.cluster,
+            replica,
+            step,
+        };
+        replicas.log.propose(command).await?.answer.check()?;
         replicas.compare_results();
         Ok(())
     }

@@ -77,7 +77,7 @@ impl ReplicaReport {
         let has_reason = reason.is_some_and(|reason| reason != Replica::UNCOMPARED);
         Some(match (self.id, self.state.as_str()) {
             (_, "in_sync") if has_reason => Trouble::Impeding,
-            (_, "in_sync" | "followed") => return None,
+            (_, "in_sync" | "followed" | "leaving" | "released") => return None,
             (None, _) => Trouble::NoLeader,
             (_, "quarantined") => Trouble::Quarantined,
             (_, "lost") => Trouble::Lost,

@@ -383,6 +383,7 @@ impl CatalogMachine {
         Arc::make_mut(&mut self.catalog).forget_api_keys(|key| key.user == id);
         self.joins_mut().forget_tokens(id);
         self.joins_mut().consents.retain(|used| used.user != id);
+        self.joins_mut().released.retain(|old| old.owner != id);
         let shared: Vec<ClusterId> = self
             .catalog
             .clusters
