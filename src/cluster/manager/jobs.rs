@@ -78,7 +78,7 @@ impl ClusterManager {
 
 /// The job that writes a replica's file anew, once it has counted its rows.
 fn conversion_of(replica: &ReplicaHandle) -> Option<JobView> {
-    let (done, total) = replica.status().conversion?.1.get();
+    let (done, total) = replica.status().repairs.conversion()?.1.get();
     (total > 0).then(|| JobView {
         kind: "convert".into(),
         replica: Some(replica.id),

@@ -45,14 +45,15 @@ struct DeclinedBuild(Arc<ReplicaHandle>);
 
 impl DeclinedBuild {
     fn new(handle: Arc<ReplicaHandle>) -> DeclinedBuild {
-        handle.update(|status| status.declined_builds += 1);
+        handle.update(|status| status.obstacles.decline_build());
         DeclinedBuild(handle)
     }
 }
 
 impl Drop for DeclinedBuild {
     fn drop(&mut self) {
-        self.0.update(|status| status.declined_builds -= 1);
+        self.0
+            .update(|status| status.obstacles.end_declined_build());
     }
 }
 

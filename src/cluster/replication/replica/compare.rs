@@ -299,10 +299,10 @@ impl ChunkComparer<'_> {
         let peer = |handle: Arc<ReplicaHandle>, is_in_sync: bool| {
             let replica = definition.replicas.get(&handle.id)?;
             let status = handle.status();
-            if status.leaving.is_some() {
+            if status.lease.is_ending() {
                 return None;
             }
-            let position = status.position?;
+            let position = status.deliveries.position()?;
             let incarnation = replica.incarnation;
             Some(ComparedReplica {
                 reporter: Reporter::of(&definition, replica, position.applied),

@@ -26,6 +26,7 @@ use super::repair::Repair;
 use super::request::DeliveryBuilder;
 use super::skip::{FailureScope, Skipper};
 use super::source_first::SourceFirst;
+use super::status::Replay;
 use super::{ReplicaHandle, ReplicaStatus, Replicas};
 
 /// The interval at which an idle replica gets a delivery without entries, which
@@ -96,7 +97,7 @@ impl Sender {
                     stopped.run_until_cancelled(replicas.confirm_lead()).await;
                 }
                 // A lease that was asked for so long ago would be over.
-                handle.update(|status| status.lease_request = None);
+                handle.update(|status| status.lease.forget_request());
                 continue;
             }
 
@@ -128,7 +129,7 @@ impl Sender {
         if replicas.log.check_leading().is_err() {
             return false;
         }
-        let is_ahead = self.handle.status.lock().ahead_of.is_some();
+        let is_ahead = self.handle.status.lock().rows.ahead_of().is_some();
         match replica.state {
             // Whoever releases its database may be changing the tables.
             ReplicaState::Leaving | ReplicaState::Released => false,
@@ -176,7 +177,7 @@ impl Sender {
         }
         let more = self.deliver(&position, replica).await;
         // A delivery that failed for good has cleared the position.
-        if self.handle.status().position.is_some() {
+        if self.handle.position().is_some() {
             self.set_recovered();
             if self.lag().lags() {
                 return self.fail_permanently(LAGS.to_owned(), false).await;
@@ -187,29 +188,15 @@ impl Sender {
 
     /// Logs that a replica is in sync in its current incarnation.
     pub(super) async fn log_in_sync(&self, position: &ReplicaPosition) -> bool {
-        let handle = &self.handle;
-        let incarnation = Some(position.incarnation);
-        let state = ReplicaState::InSync;
-        let is_uncompared = handle.status().row_check == super::RowCheck::Deferred
-            || self
-                .replicas
-                .replica(handle.id)
-                .is_some_and(|replica| replica.is_uncompared());
-        let reason = is_uncompared.then(|| Replica::UNCOMPARED.to_owned());
-        let logged = self
-            .replicas
+        let Self { replicas, handle } = self;
+        let incarnation = position.incarnation;
+        let logged = replicas
             .in_sync_set()
-            .log_state(handle.id, state, incarnation, false, reason)
+            .log_admitted(handle.id, incarnation)
             .await;
         if logged {
             handle.damaged.store(false, Ordering::Relaxed);
-            handle.update(|status| {
-                status.last_synced_incarnation = incarnation;
-                status.lost = false;
-                (status.ahead, status.is_given_up) = (false, false);
-                status.awaits_unlogged_since = None;
-                status.progressed_at = Some(self.replicas.runtime.now());
-            });
+            handle.update(|status| status.admit(incarnation, replicas.runtime.now()));
         }
         logged
     }
@@ -217,7 +204,7 @@ impl Sender {
     /// The position that was last reported. If there is none, asks the replica.
     pub(super) async fn known_position(&self) -> Result<ReplicaPosition, Fault> {
         let Self { replicas, handle } = self;
-        if let Some(position) = handle.status().position {
+        if let Some(position) = handle.position() {
             return Ok(position);
         }
 
@@ -264,11 +251,7 @@ impl Sender {
         self.incarnation_check().note_if_ahead(&position);
 
         // The answer to the first delivery may be lost, too.
-        handle.update(|status| {
-            *status
-                .heard
-                .get_or_insert((position.incarnation, position.applied))
-        });
+        handle.update(|status| status.deliveries.hear_from(&position));
         self.note_position(position.clone());
         Ok(position)
     }
@@ -283,13 +266,7 @@ impl Sender {
                 results.report_checksum(handle.id, position.applied, position.checksum)
             });
         }
-        handle.update(|status| {
-            if status.last_reported != Some(position.applied) {
-                status.progressed_at = Some(now);
-            }
-            status.last_reported = Some(position.applied);
-            status.position = Some(position);
-        });
+        handle.update(|status| status.deliveries.note_position(position, now));
         if self.source_first().is_first() {
             replicas.source_progress.moved.notify_waiters();
         }
@@ -343,17 +320,16 @@ impl Sender {
         // This attempt may succeed, so other senders must not count the earlier failure towards a
         // skip.
         self.handle.update(|status| {
-            status.poisoned = None;
-            status
-                .held_since
-                .take_if(|since| Some(*since) != held_since);
+            status.obstacles.retry();
+            status.deliveries.begin(held_since);
         });
 
-        let replayed_to =
-            (replica.state != ReplicaState::InSync).then_some((request.incarnation, request.upto));
+        let replay = (replica.state != ReplicaState::InSync).then_some(Replay {
+            to: (request.incarnation, request.upto),
+            skips_known: logged,
+        });
         self.deliver_with_retries(request, more, |status| {
-            status.held_since = held_since;
-            (status.replayed_to, status.skips_known) = (replayed_to, logged);
+            status.deliveries.end(held_since, replay)
         })
         .await
     }
@@ -382,7 +358,7 @@ impl Sender {
                 Ok(None) => return true,
                 Ok(Some(applied)) => {
                     // Its first request for a lease is answered at once.
-                    let has_asked = self.handle.update(|status| status.lease_request.is_some());
+                    let has_asked = self.handle.update(|status| status.lease.is_requested());
                     self.accept(request, applied);
                     self.handle.update(on_success);
                     return more || !has_asked && !replicas.idle.is_idle();
@@ -477,11 +453,11 @@ impl Sender {
             .timeout(SILENT_MAX.get(), handle.endpoint.renew(grant))
             .await;
         if let Ok(Ok(asks)) = renewed {
-            handle.update(|status| status.lease_request = Some(asks));
+            handle.update(|status| status.lease.note_request(asks));
         }
     }
 
-    pub(super) fn accept(&self, request: &Apply, applied: ApplyResult) {
+    pub(super) fn accept(&self, request: &Apply, mut applied: ApplyResult) {
         let Self { replicas, handle } = self;
         let last = request.entries.last().map(|entry| entry.index);
         let checksum = applied.position.checksum;
@@ -489,11 +465,11 @@ impl Sender {
         // Reads on followers never reach the leader, but they need leases too.
         if !applied.is_unread {
             replicas.idle.note_use();
-            handle.update(|status| status.read_at = Some(replicas.runtime.now()));
+            handle.update(|status| status.lease.note_read(replicas.runtime.now()));
         }
 
         // The outcomes come as one list. Split it by entry, where skipped transactions have none.
-        let mut outcomes = applied.outcomes.into_iter();
+        let mut outcomes = std::mem::take(&mut applied.outcomes).into_iter();
         let mut decidable = Vec::with_capacity(request.entries.len());
         for entry in &request.entries {
             let expected = match &entry.content {
@@ -523,20 +499,12 @@ impl Sender {
             }
         });
 
-        // The next delivery continues from what this one has told and heard.
         handle.update(|status| {
-            status.lease_request = Some(applied.asks);
-            status.told_stable = request.stable;
-            status.readers = applied.readers;
-            if applied.overlaps {
-                status.overlap_streak = status.overlap_streak.saturating_add(1);
-            } else if last.is_some() {
-                status.overlap_streak = 0;
-            }
+            status.deliveries.note_answer(request, &applied);
+            status.lease.note_request(applied.asks);
             if let Some(grant) = request.grant {
-                status.log_at_grant = grant.log;
+                status.lease.note_received(grant.log);
             }
-            status.heard = Some((applied.position.incarnation, applied.position.applied));
         });
 
         // This may have been the last replica for which some writes were waiting.
@@ -553,7 +521,8 @@ impl Sender {
             Fault::WrongPosition(position) => {
                 // Something else has moved the replica's position, so deliver
                 // from there.
-                self.handle.update(|status| status.heard = None);
+                self.handle
+                    .update(|status| status.deliveries.forget_unheard());
                 self.note_position(ReplicaPosition::clone(position));
                 false
             }
@@ -578,7 +547,7 @@ impl Sender {
             Fault::WrongPosition(position) if position.applied >= request.after => true,
             // The next step asks for the position again, and checks the new incarnation.
             Fault::Incarnation(_) => {
-                handle.update(|status| status.position = None);
+                handle.update(|status| status.deliveries.forget_position());
                 true
             }
             Fault::Poisoned {
@@ -711,9 +680,10 @@ impl Sender {
         let Self { replicas, handle } = self;
         // The position is forgotten, so that the next step asks the replica again.
         handle.update(|status| {
-            status.must_copy |= copy;
-            status.save_differences |= copy;
-            status.position = None;
+            if copy {
+                status.rows.note_divergence();
+            }
+            status.deliveries.forget_position();
         });
 
         let state = replicas.replica(handle.id).map(|replica| replica.state);
@@ -723,10 +693,9 @@ impl Sender {
             if state == Some(ReplicaState::CatchingUp) && copy && replicas.is_protected(handle) {
                 self.repair().await_owner(&reason).await;
             } else if state == Some(ReplicaState::CatchingUp) {
-                let out = ReplicaState::OutOfSync;
                 replicas
                     .in_sync_set()
-                    .log_state(handle.id, out, None, false, Some(reason))
+                    .log_out_of_sync(handle.id, reason)
                     .await;
             }
             replicas.runtime.sleep(STALLED_WAIT).await;
@@ -765,7 +734,7 @@ impl Sender {
         replicas.health.set_stall_reason(reason);
         replicas.health.set_stalled(true, &replicas.log);
         replicas.acks.give_up_waiting(replicas.runtime.now());
-        handle.update(|status| status.must_copy = false);
+        handle.update(|status| status.rows.waive_copy());
         replicas.runtime.sleep(STALLED_WAIT).await;
         true
     }

@@ -30,7 +30,7 @@ impl Repair<'_> {
         let Self {
             replicas, handle, ..
         } = self;
-        if !handle.status().save_differences || replicas.is_source(handle.id) {
+        if !handle.status().rows.has_diverged() || replicas.is_source(handle.id) {
             return None;
         }
         let found = async {
@@ -43,7 +43,7 @@ impl Repair<'_> {
                 // A new file has no rows.
                 return Ok(None);
             }
-            if handle.status().ahead {
+            if handle.status().rows.has_foreign_entries() {
                 // After the end of the log that was found at the start, the
                 // replica has applied other entries than the log contains.
                 stands = stands.min(self.sender.positions().common_end(&position));

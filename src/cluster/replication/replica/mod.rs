@@ -19,6 +19,7 @@ mod blocked;
 mod compare;
 mod conversion;
 pub(crate) mod deciding_source;
+mod decisions;
 mod deliver;
 mod differences;
 mod distance;
@@ -63,7 +64,7 @@ use pyql_base::error::{Error, Result};
 use pyql_base::metrics::{Metrics, ReadCounter};
 use pyql_base::runtime::{Instant, Runtime, TaskSet};
 use pyql_catalog::{ClusterState, Replica, ReplicaState, SequenceValues};
-use pyql_endpoint::Endpoint;
+use pyql_endpoint::{Endpoint, ReplicaPosition};
 use pyql_executor::sizes::SizeEstimate;
 use pyql_expression::monitor::Stored;
 use pyql_raft::Log;
@@ -86,7 +87,7 @@ pub use outcome::{OutcomeLookup, StoredOutcome, TransactionEffect};
 pub use progress::{RepairPace, RepairPhase, RepairProgress};
 pub use readers::Readers;
 use results::Reporter;
-pub use status::{Leaving, ReplicaStatus, RowCheck};
+pub use status::{Deliveries, GrantedLease, Repairs, ReplicaStatus, RowCheck, RowTrust};
 use truncation::LogRetention;
 pub use verify::{Verification, Verifier};
 
@@ -188,8 +189,8 @@ impl ReplicaHandle {
         let mut status = self.status.lock();
         let changed = change(&mut status);
         let incarnation = status
-            .position
-            .as_ref()
+            .deliveries
+            .position()
             .map_or(0, |position| position.incarnation.0);
         self.incarnation.store(incarnation, Ordering::Release);
         changed
@@ -197,11 +198,17 @@ impl ReplicaHandle {
 
     /// The applied index that the replica last reported; 0 while its position is unknown.
     pub fn applied(&self) -> Index {
-        self.status
-            .lock()
-            .position
-            .as_ref()
-            .map_or(Index(0), |position| position.applied)
+        self.status.lock().deliveries.applied()
+    }
+
+    /// See [`Deliveries::position`].
+    pub fn position(&self) -> Option<ReplicaPosition> {
+        self.status.lock().deliveries.position().cloned()
+    }
+
+    /// See [`Deliveries::last_reported`].
+    pub fn last_reported(&self) -> Option<Index> {
+        self.status.lock().deliveries.last_reported()
     }
 
     /// The incarnation that reads must name; `None` while it is unknown.
@@ -462,6 +469,8 @@ impl Replicas {
         let mut reporters = Vec::with_capacity(handles.len());
         let mut hold: Option<Index> = None;
         let deciding = self.deciding_source.current(&definition.schema);
+        // The earlier leader may have been lost while it waited for the end of a lease.
+        let has_earlier_lease = || self.leases().may_have_earlier_lease(now);
         for (id, replica) in &definition.replicas {
             let Some(handle) = handles.get(id) else {
                 continue;
@@ -469,21 +478,14 @@ impl Replicas {
             let status = handle.status.lock();
             // A replica whose position is unknown counts as having applied nothing. Writes then
             // wait until it answers or is taken out.
-            let applied = status
-                .position
-                .as_ref()
-                .map_or(Index(0), |position| position.applied);
+            let applied = status.deliveries.applied();
             if replica.state == ReplicaState::InSync {
                 // The undecided writes are to the tables of the source whose turn it is.
                 reporters.push(Reporter {
                     is_source: deciding == Some(replica.endpoint),
                     ..Reporter::of(definition, replica, applied)
                 });
-            } else if status.leaving.map_or_else(
-                // The earlier leader may have been lost while it waited for the end of the lease.
-                || self.leases().may_have_earlier_lease(now),
-                |leaving| leaving.holds(now),
-            ) {
+            } else if status.lease.outlasts(now).unwrap_or_else(has_earlier_lease) {
                 // The replica may still answer strong reads, which must not miss an acknowledged
                 // write.
                 hold = Some(hold.map_or(applied, |hold| hold.min(applied)));
@@ -562,7 +564,7 @@ impl Replicas {
         let positions: Vec<_> = self
             .handles_in_sync()
             .iter()
-            .filter_map(|handle| handle.status().position)
+            .filter_map(|handle| handle.position())
             .collect();
         // This must be read after the positions, so that it covers every write that they contain.
         let last = self.definition()?.last_write;
@@ -607,7 +609,7 @@ impl Replicas {
         // This must be read before the position, which it follows.
         let acknowledged = self.evaluation_index().min(definition.last_write);
         let handle = self.handle(replica.id);
-        let reported = handle.and_then(|handle| handle.status().last_reported);
+        let reported = handle.and_then(|handle| handle.last_reported());
         let is_behind = replica.state == ReplicaState::InSync
             && replica.location.is_remote()
             && reported.unwrap_or_default().max(definition.created_at) < acknowledged;

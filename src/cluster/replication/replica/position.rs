@@ -145,7 +145,7 @@ impl PositionCheck<'_> {
             .handles()
             .into_iter()
             .filter(|other| other.id != handle.id && in_sync.contains(&other.id))
-            .filter_map(|other| other.status().position)
+            .filter_map(|other| other.position())
             .collect();
         // This must be read after the positions, so that it covers every write
         // that they contain.
@@ -194,7 +194,7 @@ impl PositionCheck<'_> {
         let lost = |id| {
             self.replicas
                 .handle(id)
-                .is_some_and(|handle| handle.status().lost)
+                .is_some_and(|handle| handle.status().rows.is_lost())
         };
         let mut others = others.map(|replica| lost(replica.id)).peekable();
         others.peek().is_some() && others.all(|lost| lost)
@@ -213,11 +213,12 @@ impl PositionCheck<'_> {
             .iter()
             .flat_map(|definition| definition.skip_spans.iter());
         // A long replay takes several deliveries, and one of them may end within a span.
-        let known = {
-            let status = self.handle.status.lock();
-            let is_replayed = status.replayed_to == Some((position.incarnation, position.applied));
-            is_replayed.then_some(status.skips_known)
-        };
+        let known = self
+            .handle
+            .status
+            .lock()
+            .deliveries
+            .skips_known_at(position);
         spans.any(|span| span.contains(&position.applied) && Some(span.end) > known)
     }
 }

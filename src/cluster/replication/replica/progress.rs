@@ -118,7 +118,8 @@ impl Repair<'_> {
         mut copy: impl Future<Output = Result<T, Fault>> + Unpin,
     ) -> Result<T, Fault> {
         let reached = || {
-            let progress = self.handle.status().progress?;
+            let status = self.handle.status();
+            let progress = status.repairs.progress()?;
             Some((progress.phase(), progress.rows()))
         };
         loop {
@@ -146,7 +147,7 @@ impl Repair<'_> {
             copied: Some(copied.clone()),
         };
         self.handle
-            .update(|status| status.progress = Some(progress));
+            .update(|status| status.repairs.show(Some(progress)));
         copied
     }
 
@@ -157,19 +158,21 @@ impl Repair<'_> {
             .positions()
             .entries_behind(applied, *self.replicas.log.applied().borrow());
         let now = self.replicas.runtime.now();
-        self.handle.update(|status| match &mut status.progress {
-            Some(known) if known.phase == RepairPhase::CatchingUp => known.behind = behind,
-            Some(_) if status.row_check == RowCheck::UnderWay => {}
-            other => {
-                let copied = other.take().and_then(|known| known.copied);
-                *other = Some(RepairProgress {
+        self.handle.update(|status| {
+            let progress = match status.repairs.show(None) {
+                Some(known) if known.phase == RepairPhase::CatchingUp => {
+                    RepairProgress { behind, ..known }
+                }
+                Some(known) if *status.rows.check() == RowCheck::UnderWay => known,
+                earlier => RepairProgress {
                     phase: RepairPhase::CatchingUp,
                     began: now,
                     behind,
                     behind_at_first: behind,
-                    copied,
-                });
-            }
+                    copied: earlier.and_then(|known| known.copied),
+                },
+            };
+            status.repairs.show(Some(progress));
         });
     }
 }

@@ -100,37 +100,24 @@ impl Repair<'_> {
         // A replica with a new incarnation, or one that returns, may still
         // replay the log. After any other failure it must be copied.
         let copy = !fault.is_absence() && !matches!(fault, Fault::Incarnation(_));
-        let failed_copies = handle.update(|status| {
-            status.position = None;
-            status.must_copy |= copy;
-            if status.row_check == RowCheck::Deferred {
-                status.row_check = RowCheck::Due;
-            }
-            if status.copying_after.take().is_some() && copy {
-                status.failed_copies += 1;
-            }
-            status.failed_copies
-        });
+        let failed_copies = handle.update(|status| status.fail_repair(copy));
         let in_sync_set = replicas.in_sync_set();
-        let reason = Replica::short_reason(fault.to_string());
-        let state = replicas
-            .replica(handle.id)
-            .and_then(|replica| match replica.state {
-                ReplicaState::Copying | ReplicaState::CatchingUp => Some(ReplicaState::OutOfSync),
+        let reason = fault.to_string();
+        if let Some(replica) = replicas.replica(handle.id) {
+            match replica.state {
+                ReplicaState::Copying | ReplicaState::CatchingUp => {
+                    in_sync_set.log_out_of_sync(handle.id, reason).await;
+                }
                 // Only the operator can help a mirror that cannot even be opened.
                 ReplicaState::New
                     if replica.location.is_remote()
                         && !replicas.is_source(handle.id)
-                        && replica.reason.as_ref() != Some(&reason) =>
+                        && replica.reason != Some(Replica::short_reason(reason.clone())) =>
                 {
-                    Some(ReplicaState::New)
+                    in_sync_set.log_unopened(handle.id, reason).await;
                 }
-                _ => None,
-            });
-        if let Some(state) = state {
-            in_sync_set
-                .log_state(handle.id, state, None, false, Some(fault.to_string()))
-                .await;
+                _ => {}
+            }
         }
         let doublings = failed_copies.min(DOUBLINGS_MAX);
         replicas
@@ -145,12 +132,12 @@ impl Repair<'_> {
             replicas, handle, ..
         } = self;
         // The task that takes the replica out is still waiting for the end of its lease.
-        if handle.status().leaving.is_some() {
+        if handle.status().lease.is_ending() {
             replicas.runtime.sleep(Duration::from_millis(10)).await;
             return Ok(true);
         }
-        handle.update(|status| (status.position, status.is_rebuilt) = (None, false));
-        let position = if self.copies_managed() && handle.status().failed_copies > 0 {
+        handle.update(|status| status.begin_repair());
+        let position = if self.copies_managed() && handle.status().repairs.failed_copies() > 0 {
             self.copy_managed().await?
         } else if replicas.is_protected(handle) {
             self.position_to_replay().await?
@@ -164,23 +151,11 @@ impl Repair<'_> {
         replicas
             .acks
             .with_results(|results| results.forget(handle.id));
-        handle.update(|status| {
-            // An earlier leader may have found wrong rows, and `must_copy` is not in the log.
-            if status.last_synced_incarnation.is_none() && status.row_check != RowCheck::Deferred {
-                status.row_check = RowCheck::Due;
-            }
-        });
+        handle.update(|status| status.rows.begin_replay());
         self.note_replayed(position.applied);
-        let incarnation = Some(position.incarnation);
-        Ok(replicas
-            .in_sync_set()
-            .log_state(
-                handle.id,
-                ReplicaState::CatchingUp,
-                incarnation,
-                false,
-                replicas.in_sync_set().reason_of(handle.id),
-            )
+        let in_sync_set = replicas.in_sync_set();
+        Ok(in_sync_set
+            .log_catching_up(handle.id, position.incarnation)
             .await)
     }
 
@@ -189,14 +164,14 @@ impl Repair<'_> {
         Ok(match self.sender.known_position().await {
             Ok(position) if self.may_replay(&position) => {
                 let is_rebuilt = position.checksum == 0 && self.handle.endpoint.agent().is_none();
-                self.handle.update(|status| status.is_rebuilt = is_rebuilt);
+                self.handle
+                    .update(|status| status.rows.set_rebuilt(is_rebuilt));
                 position
             }
             // An unreachable replica cannot take a copy, and may not need one when it returns.
             Err(fault) if fault.is_absence() => return Err(fault),
             Err(Fault::Tampered(_)) => {
-                self.handle
-                    .update(|status| (status.must_copy, status.save_differences) = (true, true));
+                self.handle.update(|status| status.rows.note_divergence());
                 self.copy().await?
             }
             _ => self.copy().await?,
@@ -217,10 +192,10 @@ impl Repair<'_> {
         }
         let status = self.handle.status();
         let is_alone = self.sender.positions().others_are_lost();
-        let must_copy = status.must_copy
+        let must_copy = status.rows.must_copy()
             || status.may_overwrite
             || position.is_damaged && self.replicas.readers().has_intact();
-        let trusted = !must_copy || !status.ahead && is_alone;
+        let trusted = !must_copy || !status.rows.has_foreign_entries() && is_alone;
         let lacks_much = || {
             self.sender
                 .positions()
@@ -243,8 +218,8 @@ impl Repair<'_> {
         let in_sync = definition.iter().flat_map(|cluster| cluster.in_sync());
         let status = handle.status();
         // After a failed copy, prefer another source, since the fault may lie there.
-        let unlike = if status.failed_copies > 0 {
-            status.copied_from
+        let unlike = if status.repairs.failed_copies() > 0 {
+            status.repairs.copied_from()
         } else {
             None
         };
@@ -263,24 +238,12 @@ impl Repair<'_> {
         if replicas.health.is_stalled() {
             return Err(Fault::Unreachable("the only source fails".to_owned()));
         }
-        replicas
-            .in_sync_set()
-            .log_state(
-                handle.id,
-                ReplicaState::Copying,
-                None,
-                false,
-                replicas.in_sync_set().reason_of(handle.id),
-            )
-            .await;
+        replicas.in_sync_set().log_copying(handle.id).await;
         tracing::info!(database = replicas.log.database(), replica = %handle.id, source = %source.id, "a replica is being copied");
         // The log must keep the entries after this index, which the copy will replay.
         let stood = source.applied();
         let is_file = source.endpoint.agent().is_none();
-        handle.update(|status| {
-            status.copying_after = Some(stood);
-            status.copied_from = Some(source.id);
-        });
+        handle.update(|status| status.repairs.begin_copy(source.id, stood));
         let copied = Box::pin(async {
             match self.copy_directly(&source, stood).await? {
                 Some(position) => Ok((position, RowCheck::Due)),
@@ -291,12 +254,12 @@ impl Repair<'_> {
         self.show_saved().await;
         self.sender.note_position(position.clone());
         handle.update(|status| {
-            status.is_rebuilt = handle.endpoint.agent().is_none() && is_file;
-            status.row_check = row_check;
-            status.must_copy = false;
+            status
+                .rows
+                .set_rebuilt(handle.endpoint.agent().is_none() && is_file);
+            status.rows.note_copied(row_check);
+            status.repairs.end_copy();
             status.may_overwrite = false;
-            status.save_differences = false;
-            status.copying_after = None;
         });
         let replica = replicas.replica(handle.id);
         if replica.is_some_and(|replica| replica.location.is_remote()) {
@@ -319,7 +282,8 @@ impl Repair<'_> {
         }
         self.send_permission(chunks.index, &chunks.schema).await?;
         let (_, rows) = told.get();
-        self.handle.update(|status| status.copied_rows = rows);
+        self.handle
+            .update(|status| status.repairs.note_copied_rows(rows));
         let loaded = self.begin_phase(RepairPhase::Loading, rows);
         let row_check = self.row_check_for(source, &chunks);
         let position = self.handle.endpoint.copy_in(chunks, loaded.clone()).await?;
@@ -330,7 +294,7 @@ impl Repair<'_> {
     /// Decides whether the rows of a copy must be compared before the replica serves them.
     fn row_check_for(self, source: &ReplicaHandle, copy: &CopySource) -> RowCheck {
         let disk = self.replicas.runtime.disk();
-        let compared = source.status().compared_incarnation;
+        let compared = source.status().rows.compared_incarnation();
         let may_wait = self.handle.endpoint.agent().is_none()
             && compared.is_some()
             && compared == source.incarnation()
@@ -358,7 +322,7 @@ impl Repair<'_> {
         } = self;
         let runtime = &replicas.runtime;
         // A SQLite mirror is replaced by a file.
-        let is_plain = handle.status().failed_copies < DIRECT_COPIES_MAX
+        let is_plain = handle.status().repairs.failed_copies() < DIRECT_COPIES_MAX
             && (replicas.is_source(handle.id) || handle.endpoint.engine() != EngineKind::Sqlite);
         let (true, Some(from), Some(agent), Some(definition)) = (
             is_plain,
@@ -401,7 +365,7 @@ impl Repair<'_> {
         }
         self.send_permission(index, &definition.schema).await?;
 
-        handle.update(|status| status.copied_rows = total);
+        handle.update(|status| status.repairs.note_copied_rows(total));
         let loaded = self.begin_phase(RepairPhase::Loading, total);
         let loading = runtime.spawn_long("load a copy", async move {
             to.stream_in(rows, term, loaded).await
@@ -418,7 +382,7 @@ impl Repair<'_> {
     ) -> Result<(), Fault> {
         let checked = source.endpoint.check().await;
         if let Err(Fault::Tampered(_)) = checked {
-            source.update(|status| (status.must_copy, status.save_differences) = (true, true));
+            source.update(|status| status.rows.note_divergence());
         }
         let there = if index >= stood {
             Ok(())
@@ -447,7 +411,7 @@ impl Repair<'_> {
         let began = replicas.runtime.now();
         let more = self.sender.deliver(&position, replica).await;
         let is_quick = replicas.runtime.now().since(began) < NEAR_TIME.get();
-        let Some(now) = self.handle.status().position else {
+        let Some(now) = self.handle.position() else {
             return Ok(true);
         };
         self.note_replayed(now.applied);
@@ -488,7 +452,7 @@ impl Repair<'_> {
         // or a copy requested. The lock makes them wait until the replica is in sync.
         let back = !self.sender.positions().may_contain_skipped(position)
             && !handle.status().may_overwrite
-            && (handle.status().row_check != RowCheck::Due || self.needs_no_comparison())
+            && (*handle.status().rows.check() != RowCheck::Due || self.needs_no_comparison())
             && self.sender.log_in_sync(position).await;
         if back {
             // A failure is logged as a warning, so its end must be seen at that level, too.
@@ -497,14 +461,10 @@ impl Repair<'_> {
             } else {
                 tracing::info!(database = replicas.log.database(), replica = %handle.id, "a replica is in sync");
             }
-            if handle.status().row_check == RowCheck::Deferred {
+            if *handle.status().rows.check() == RowCheck::Deferred {
                 replicas.verifier().start_urgent_round();
             }
-            handle.update(|status| {
-                status.progress = None;
-                status.row_check = RowCheck::Unneeded;
-                status.failed_copies = 0;
-            });
+            handle.update(|status| status.end_repair());
         }
         back
     }
@@ -526,14 +486,7 @@ impl Repair<'_> {
         if self.sender.positions().others_are_lost() {
             return Ok(true);
         }
-        let check = handle.update(|status| {
-            let check = status.row_check.clone();
-            if check == RowCheck::Due {
-                status.row_check = RowCheck::UnderWay;
-            }
-            check
-        });
-        match check {
+        match handle.update(|status| status.rows.claim_comparison()) {
             RowCheck::Unneeded | RowCheck::Equal | RowCheck::Deferred => Ok(true),
             RowCheck::UnderWay => Ok(false),
             RowCheck::Due => {
@@ -552,7 +505,7 @@ impl Repair<'_> {
                 Ok(false)
             }
             RowCheck::Different(reason) => {
-                handle.update(|status| status.failed_copies += 1);
+                handle.update(|status| status.repairs.count_failed_copy());
                 Err(Fault::Tampered(reason))
             }
         }
@@ -572,7 +525,10 @@ impl Repair<'_> {
             replica.is_some_and(catches_up) && handle.incarnation() == incarnation
         };
         while is_same() {
-            let progress = self.begin_phase(RepairPhase::Comparing, handle.status().copied_rows);
+            let progress = self.begin_phase(
+                RepairPhase::Comparing,
+                handle.status().repairs.copied_rows(),
+            );
             let check = replicas
                 .verifier()
                 .check_copy(handle, progress.clone())
@@ -589,16 +545,12 @@ impl Repair<'_> {
             if let Some(check) = check
                 && is_same()
             {
-                return handle.update(|status| status.row_check = check);
+                return handle.update(|status| status.rows.end_comparison(check));
             }
             replicas.runtime.sleep(REPAIR_RETRY).await;
         }
         // The repair broke off. If it continues, it needs another comparison.
-        handle.update(|status| {
-            if status.row_check == RowCheck::UnderWay {
-                status.row_check = RowCheck::Due;
-            }
-        });
+        handle.update(|status| status.rows.break_off_comparison());
     }
 
     /// Tells a source what the copy at `index` may overwrite. Each copy needs this, because the agent
@@ -634,7 +586,9 @@ impl Repair<'_> {
     /// [`Fault::Tampered`] if only a copy could repair it.
     async fn position_to_replay(self) -> Result<ReplicaPosition, Fault> {
         let position = self.sender.known_position().await?;
-        if self.handle.status().ahead || !self.sender.positions().can_replay(&position) {
+        if self.handle.status().rows.has_foreign_entries()
+            || !self.sender.positions().can_replay(&position)
+        {
             return Err(Fault::Tampered(
                 "it cannot be repaired from the log".to_owned(),
             ));
@@ -642,11 +596,8 @@ impl Repair<'_> {
         if position.lacks_unlogged {
             return Box::pin(self.refill(position)).await;
         }
-        self.handle.update(|status| {
-            if std::mem::take(&mut status.must_copy) {
-                status.row_check = RowCheck::Due;
-            }
-        });
+        self.handle
+            .update(|status| status.rows.compare_instead_of_copy());
         Ok(position)
     }
 
@@ -664,7 +615,7 @@ impl Repair<'_> {
             // The database is no source any more, and would take the copy as a mirror.
             Ok(position) if position.applied == Index(0) => {
                 self.handle
-                    .update(|status| status.failed_copies = MANAGED_COPIES_MAX);
+                    .update(|status| status.repairs.exhaust_copies(MANAGED_COPIES_MAX));
                 self.position_to_replay().await
             }
             _ => self.copy().await,
@@ -682,26 +633,22 @@ impl Repair<'_> {
             return;
         }
         if self.copies_managed()
-            && status.copying_after.is_none()
-            && status.failed_copies < MANAGED_COPIES_MAX
+            && status.repairs.copying_after().is_none()
+            && status.repairs.failed_copies() < MANAGED_COPIES_MAX
         {
-            handle.update(|status| status.failed_copies += 1);
-            let reason = Some(reason.to_owned());
+            handle.update(|status| status.repairs.count_failed_copy());
             self.replicas
                 .in_sync_set()
-                .log_state(handle.id, ReplicaState::OutOfSync, None, false, reason)
+                .log_out_of_sync(handle.id, reason.to_owned())
                 .await;
             return;
         }
         tracing::error!(database = self.replicas.log.database(), replica = %handle.id, "the source is out of sync: {reason}. {ADVICE}");
-        handle.update(|status| {
-            status.failed_copies = 0;
-            (status.position, status.progress, status.copying_after) = (None, None, None)
-        });
-        let reason = Some(format!("{reason}. {ADVICE}"));
+        handle.update(|status| status.abandon_repair());
+        let reason = format!("{reason}. {ADVICE}");
         self.replicas
             .in_sync_set()
-            .log_state(handle.id, ReplicaState::Quarantined, None, false, reason)
+            .log_quarantined(handle.id, reason)
             .await;
     }
 }

@@ -29,7 +29,8 @@ impl Sender {
         // After the first report, a higher index comes from this leader's own deliveries. It can also
         // come from a copy whose answer was lost.
         let status = self.handle.status();
-        let is_untouched = status.last_reported.is_none() && status.copied_from.is_none();
+        let is_untouched =
+            status.deliveries.last_reported().is_none() && status.repairs.copied_from().is_none();
         if position.applied > end && is_untouched && self.note_ahead_of(end) {
             return Err(Fault::Unreachable(AHEAD.to_owned()));
         }
@@ -44,7 +45,7 @@ impl Sender {
             && Box::pin(log.prove_leadership()).await.is_ok()
             && term > log.term()
         {
-            let reported = self.handle.status().last_reported;
+            let reported = self.handle.last_reported();
             self.note_ahead_of(reported.unwrap_or(log.found_end()));
         }
     }
@@ -59,30 +60,28 @@ impl Sender {
     /// Returns whether the replica is held from now on. It is not if an operator has asked for its repair.
     fn note_ahead_of(&self, end: Index) -> bool {
         let Self { replicas, handle } = self;
-        if !self.is_known_external() || handle.status().is_given_up {
+        if !self.is_known_external() || !handle.update(|status| status.rows.hold_ahead_of(end)) {
             return false;
         }
         tracing::error!(database = replicas.log.database(), replica = %handle.id, "{AHEAD}. {ADVICE}");
-        handle.update(|status| status.ahead_of = Some(end));
         true
     }
 
     /// Quarantines a replica that is ahead of the log. If it is the last in sync, reads and writes fail.
     pub(super) async fn hold_ahead(&self, replica: &Replica) -> bool {
         let replicas = &self.replicas;
-        let state = match replica.state {
-            ReplicaState::Followed | ReplicaState::Quarantined => return false,
-            ReplicaState::InSync => ReplicaState::InSync,
-            _ => ReplicaState::Quarantined,
-        };
-        if state != replica.state || !matches!(replica.soundness, Soundness::Ahead(_)) {
-            let reason = Some(AHEAD.to_owned());
-            let in_sync = replicas.in_sync_set();
-            in_sync
-                .log_state(replica.id, state, None, false, reason)
-                .await;
+        let in_sync = replicas.in_sync_set();
+        match (replica.state, replica.soundness) {
+            (ReplicaState::Followed | ReplicaState::Quarantined, _) => return false,
+            (ReplicaState::InSync, Soundness::Ahead(_)) => {}
+            (ReplicaState::InSync, _) => {
+                in_sync.log_soundness(replica, Some(AHEAD.to_owned())).await;
+            }
+            _ => {
+                in_sync.log_quarantined(replica.id, AHEAD.to_owned()).await;
+            }
         }
-        if state != ReplicaState::InSync {
+        if replica.state != ReplicaState::InSync {
             // The owner gave any permission without knowing that the source has newer rows.
             self.handle.update(|status| status.may_overwrite = false);
             return false;

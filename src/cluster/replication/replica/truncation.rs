@@ -99,21 +99,28 @@ impl LogRetention<'_> {
 }
 
 fn embedded_needs(status: &ReplicaStatus, replica: &Replica, reach: LogExtent) -> Option<Index> {
-    let away = status.last_reported.unwrap_or(Index(0)).max(reach.away());
+    let away = status
+        .deliveries
+        .last_reported()
+        .unwrap_or(Index(0))
+        .max(reach.away());
     match replica.state {
         ReplicaState::InSync => {
-            let position = status.position.as_ref()?;
+            let position = status.deliveries.position()?;
             let needed = position.durable.min(position.applied);
             Some(
                 status
-                    .conversion
-                    .as_ref()
+                    .repairs
+                    .conversion()
                     .map_or(needed, |conversion| conversion.0.min(needed)),
             )
         }
         ReplicaState::Copying | ReplicaState::CatchingUp => {
-            let stands = status.position.as_ref().map(|position| position.durable);
-            Some(status.copying_after.or(stands).unwrap_or(away))
+            let stands = status
+                .deliveries
+                .position()
+                .map(|position| position.durable);
+            Some(status.repairs.copying_after().or(stands).unwrap_or(away))
         }
         _ => Some(away),
     }
@@ -128,7 +135,7 @@ fn external_needs(
     if replica.state != ReplicaState::InSync {
         return Some(reach.budget);
     }
-    let position = status.position.as_ref()?;
+    let position = status.deliveries.position()?;
     // A replica that has caught up lately has applied older entries within the window.
     let window = if replica.since <= reach.window {
         reach.window
@@ -145,7 +152,7 @@ fn external_needs(
         position.durable.max(bound),
         position.applied,
     ];
-    let converted = status.conversion.as_ref().map(|conversion| conversion.0);
+    let converted = status.repairs.conversion().map(|conversion| conversion.0);
     needs.into_iter().chain(converted).min()
 }
 
@@ -195,19 +202,18 @@ mod tests {
 
     /// The status of a replica that has applied everything.
     fn durable_at(durable: Index) -> ReplicaStatus {
-        ReplicaStatus {
-            position: Some(ReplicaPosition {
-                incarnation: Incarnation(1),
-                applied: END,
-                durable,
-                checksum: 0,
-                term: Term(1),
-                schema: SchemaVersion(1),
-                is_damaged: false,
-                lacks_unlogged: false,
-            }),
-            ..ReplicaStatus::default()
-        }
+        let mut status = ReplicaStatus::default();
+        *status.deliveries.position_mut() = Some(ReplicaPosition {
+            incarnation: Incarnation(1),
+            applied: END,
+            durable,
+            checksum: 0,
+            term: Term(1),
+            schema: SchemaVersion(1),
+            is_damaged: false,
+            lacks_unlogged: false,
+        });
+        status
     }
 
     #[test]

@@ -51,8 +51,10 @@ impl Migration {
         let state = self.replica_state(&source)?;
         if state != Some(ReplicaState::InSync) {
             let status = self.handle()?.status();
-            if state == Some(ReplicaState::Quarantined) || status.failed_copies >= COPIES_MAX {
-                let reason = status.private_reason.unwrap_or_default();
+            if state == Some(ReplicaState::Quarantined)
+                || status.repairs.failed_copies() >= COPIES_MAX
+            {
+                let reason = status.repairs.private_reason().unwrap_or_default();
                 return Err(Failure::refused(format!(
                     "the database does not get in sync: {reason}"
                 )));

@@ -243,7 +243,7 @@ fn without_a_proof_no_lease_is_granted() {
                     bench.replicas.leases().grant(&handle, Index(0)).is_some(),
                     proves
                 );
-                handle.update(|status| status.leaving = Some(Leaving::Held));
+                handle.update(|status| status.lease.begin_exit());
                 assert!(
                     bench.replicas.leases().grant(&handle, Index(0)).is_none(),
                     "it leaves"
@@ -269,7 +269,7 @@ fn truncation_keeps_entries_that_replicas_need() {
         );
         let handle = &bench.replicas.handles()[1];
         handle.update(|status| {
-            if let Some(position) = &mut status.position {
+            if let Some(position) = status.deliveries.position_mut() {
                 position.durable = Index(3);
             }
         });
@@ -277,7 +277,7 @@ fn truncation_keeps_entries_that_replicas_need() {
             bench.replicas.retention().truncation_index(reach),
             Some(Index(3))
         );
-        handle.update(|status| status.position = None);
+        handle.update(|status| status.deliveries.forget_position());
         assert_eq!(
             bench.replicas.retention().truncation_index(reach),
             None,
@@ -285,7 +285,6 @@ fn truncation_keeps_entries_that_replicas_need() {
         );
         // The replica is out of sync for longer than its part of the log is
         // kept.
-        let out = ReplicaState::OutOfSync;
         bench.fakes[1].inject(InjectedFaults {
             fails: true,
             silent: true,
@@ -294,9 +293,16 @@ fn truncation_keeps_entries_that_replicas_need() {
         let logged = bench
             .replicas
             .in_sync_set()
-            .log_state(handle.id, out, None, false, None);
+            .log_out_of_sync(handle.id, "a test".to_owned());
         assert!(logged.await);
-        handle.update(|status| status.last_reported = Some(Index(3)));
+        handle.update(|status| {
+            let mut position = bench.fakes[1].position.lock().clone();
+            position.applied = Index(3);
+            status
+                .deliveries
+                .note_position(position, bench.runtime.now());
+            status.deliveries.forget_position();
+        });
         reach.end = applied;
         assert_eq!(
             bench.replicas.retention().truncation_index(reach),
@@ -411,14 +417,14 @@ fn only_in_sync_replicas_get_leases() {
         // An incarnation that is not in the log.
         let changes: [fn(&mut ReplicaStatus); 4] = [
             |status| {
-                if let Some(position) = &mut status.position {
+                if let Some(position) = status.deliveries.position_mut() {
                     position.incarnation = Incarnation(1);
                 }
             },
-            |status| status.position = None,
-            |status| status.lease_request = None,
+            |status| status.deliveries.forget_position(),
+            |status| status.lease.forget_request(),
             |status| {
-                if let Some(position) = &mut status.position {
+                if let Some(position) = status.deliveries.position_mut() {
                     position.applied = Index(0);
                 }
             },
@@ -431,17 +437,16 @@ fn only_in_sync_replicas_get_leases() {
         }
         assert!(grants(&handles[0]));
         // Quarantined replicas are not repaired.
-        let out = ReplicaState::Quarantined;
         let logged = bench
             .replicas
             .in_sync_set()
-            .log_state(handles[0].id, out, None, false, None);
+            .log_quarantined(handles[0].id, "a test".to_owned());
         assert!(logged.await);
         assert!(!grants(&handles[0]), "it is out of sync");
         // A replica that got no lease from this leader may have one from the
         // previous leader.
         let never = &handles[1];
-        never.update(|status| status.lease_granted_at = None);
+        never.update(|status| status.lease = GrantedLease::default());
         bench.fakes[1].inject(InjectedFaults {
             keeps_lease: true,
             ..InjectedFaults::default()
@@ -544,7 +549,7 @@ fn damage_does_not_spread_by_a_copy() {
         bench.replicas.verifier().verify().await;
         damage(bench, &[2]);
         let handle = &bench.replicas.handles()[0];
-        handle.update(|status| status.must_copy = true);
+        handle.update(|status| status.rows.demand_copy());
         let out = bench
             .replicas
             .in_sync_set()
@@ -652,7 +657,7 @@ fn source_that_has_just_caught_up_is_copied_if_its_owner_asks() {
         drop(deciding);
 
         bench.await_all_in_sync().await;
-        assert!(source.status().copied_from.is_some());
+        assert!(source.status().repairs.copied_from().is_some());
         assert!(bench.replicas.is_protected(&source));
     });
 }
@@ -662,7 +667,7 @@ fn permission_ends_if_there_is_nothing_to_copy_from() {
     simulate(3, async |bench| {
         let source = take_out_source(bench, InjectedFaults::default()).await;
         for other in &bench.replicas.handles()[..2] {
-            other.update(|status| status.lost = true);
+            other.update(|status| status.rows.note_lost());
         }
 
         source.update(|status| status.may_overwrite = true);
@@ -673,7 +678,7 @@ fn permission_ends_if_there_is_nothing_to_copy_from() {
 
         assert!(bench.replicas.is_protected(&source));
         bench.await_all_in_sync().await;
-        assert_eq!(source.status().copied_from, None);
+        assert_eq!(source.status().repairs.copied_from(), None);
     });
 }
 
@@ -683,7 +688,10 @@ fn permission_ends_if_the_source_is_ahead_of_the_log() {
         let source = take_out_source(bench, InjectedFaults::default()).await;
         let end = source.applied();
 
-        source.update(|status| (status.may_overwrite, status.ahead_of) = (true, Some(end)));
+        source.update(|status| {
+            status.may_overwrite = true;
+            status.rows.hold_ahead_of(end);
+        });
         bench.settle().await;
 
         assert_eq!(bench.states()[2], ReplicaState::Quarantined);
