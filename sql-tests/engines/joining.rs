@@ -34,6 +34,8 @@ CREATE ROLE reader; GRANT SELECT ON lines TO reader; GRANT SELECT (name) ON cust
 COMMENT ON TABLE customers IS 'buyers';
 DELETE FROM customers WHERE id = 1500;";
 
+const FOUNDING: &[&str] = &["--action", "init", "--accept=trust:keeper"];
+
 const SHOP_TABLES: [&str; 4] = ["customers", "orders", "lines", "loose"];
 
 /// Statements of clients after that, with their answers.
@@ -194,7 +196,7 @@ async fn refused(testbed: &Testbed) -> Vec<String> {
 /// A database with tables founds a data cluster, which goes on with them.
 async fn founds(testbed: &Testbed) -> Vec<String> {
     let database = testbed.create("shop", SHOP).await;
-    let agent = match testbed.join("shop", &["--action", "init"]).await {
+    let agent = match testbed.join("shop", FOUNDING).await {
         Ok(agent) => agent,
         Err(report) => return vec![report],
     };
@@ -218,9 +220,9 @@ async fn founds_again(testbed: &Testbed, database: &Client, agent: Agent) -> Vec
     drop(agent);
     let mut wrong = Vec::new();
     check(database, LEFT, &mut wrong).await;
-    let code = rejoin_code(testbed.join("shop", &["--action", "init"]).await);
+    let code = rejoin_code(testbed.join("shop", FOUNDING).await);
     match testbed
-        .join("shop", &["--action", "init", "--rejoin", &code])
+        .join("shop", &[FOUNDING, &["--rejoin", code.as_str()]].concat())
         .await
     {
         Ok(_agent) => wrong.extend(testbed.differences("shop", &SHOP_TABLES).await),

@@ -33,6 +33,9 @@ const LOOKUP: &str = "CREATE SCHEMA pyql_auth; GRANT USAGE ON SCHEMA pyql_auth T
 
 const AUTH_QUERY: &str = "--auth-query=SELECT * FROM pyql_auth.lookup($1)";
 
+/// `clerk` owns a table, and lacks the privileges of the proxy's user.
+const TRUST: &str = "--accept=trust:clerk";
+
 /// A proxy with `--auth-query`, in front of a server with the roles above.
 struct Shop {
     proxy: Proxied,
@@ -48,11 +51,11 @@ impl Shop {
         let mirror = server.create("copy").await;
         let admin = superuser(server.postgres()).replace("/postgres", "/shop");
         directly(&admin, &format!("{ROLES}; {LOOKUP}")).await;
-        let refused = Proxied::try_start(&source, &[], &["--auth-query"])
+        let refused = Proxied::try_start(&source, &[], &["--auth-query", TRUST])
             .await
             .err();
         assert!(refused.is_some_and(|said| said.contains("permission denied for table pg_authid")));
-        let flags = [&[AUTH_QUERY], flags].concat();
+        let flags = [&[AUTH_QUERY, TRUST], flags].concat();
         let proxy = Proxied::try_launch(crate::program(), &source, &[&mirror], &flags).await;
         Shop {
             proxy: proxy.expect("it starts"),
@@ -228,7 +231,8 @@ async fn superuser_for_a_while() {
     server.shop().await;
     let admin = superuser(server.postgres()).replace("/postgres", "/shop");
     directly(&admin, ROLES).await;
-    let proxy = Proxied::try_launch(crate::program(), &admin, &[], &["--auth-query"]).await;
+    let flags = ["--auth-query", "--accept=trust"];
+    let proxy = Proxied::try_launch(crate::program(), &admin, &[], &flags).await;
     let shop = Shop {
         proxy: proxy.expect("it starts"),
         admin,
@@ -257,7 +261,11 @@ async fn with_three_proxies() {
     let admin = superuser(server.postgres()).replace("/postgres", "/shop");
     let roles = ROLES.replace("'of app'", "'s3cr@t'");
     directly(&admin, &format!("{roles}; {LOOKUP}")).await;
-    let mut three = Three::start(|_| vec![source.clone()], &[AUTH_QUERY.to_owned()]).await;
+    let mut three = Three::start(
+        |_| vec![source.clone()],
+        &[AUTH_QUERY, TRUST].map(str::to_owned),
+    )
+    .await;
     for password in ["second", "third"] {
         directly(&admin, &format!("ALTER ROLE reader PASSWORD '{password}'")).await;
         for proxy in &three.0 {

@@ -62,6 +62,7 @@ mod surroundings;
 mod survivors;
 mod terms;
 mod trial;
+mod trust;
 mod typical_reads;
 mod undisturbed;
 mod unknown_types;

@@ -311,7 +311,8 @@ async fn false_scheduler() {
     directly(&trap, objects).await;
     let _scheduler = connect(&format!("{trap}?application_name=pg_cron%20scheduler")).await;
 
-    let said = start(&as_superuser(&source), &[]).await.expect("it starts");
+    let said = start(&as_superuser(&source), &["--accept=trust:app"]).await;
+    let said = said.expect("it starts");
     assert!(!said.contains("bait"), "{said}");
     assert_eq!(directly(&trap, "SELECT is_called FROM visits").await, "f");
 }

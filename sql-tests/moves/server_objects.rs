@@ -321,7 +321,10 @@ async fn approvals() {
         .err();
     assert!(said.is_some_and(|said| said.contains("--allow-extension cube")));
 
-    let flags = ["--allow-extension=fuzzystrmatch", "--accept=extension:cube"];
+    let flags = [
+        "--allow-extension=fuzzystrmatch",
+        "--accept=extension:cube,trust:clerk",
+    ];
     let mut proxy = start(&source, &[], &flags).await;
     let owner = proxy.client().await;
     let unapproved = [

@@ -23,7 +23,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::errors::RowFields;
 use super::session::Session;
 use super::values::Parameter;
-use super::{Config, ownership, stored};
+use super::{Config, ownership, stored, trust};
 use crate::search_path::{self, Until};
 
 /// The time for which a build waits for an older transaction. No reader or writer queues behind it.
@@ -228,7 +228,9 @@ impl IndexBuilder for ConcurrentBuilder {
     }
 
     async fn build(&self, index: &ProvisionalIndex, runtime: &Runtime) -> Result<()> {
-        self.connect(runtime).await?.run(&index.statement).await
+        let mut session = self.connect(runtime).await?;
+        session.run(&trust::proof_of_text(&index.statement)).await?;
+        session.run(&index.statement).await
     }
 
     async fn drop_except(&self, names: &[String], runtime: &Runtime) -> Result<()> {

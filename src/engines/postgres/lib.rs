@@ -51,6 +51,7 @@ mod testing;
 #[cfg(test)]
 mod tests;
 mod translate;
+mod trust;
 mod values;
 
 use std::sync::Arc;

@@ -7,7 +7,7 @@ use pyql_base::error::Error;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::collation::Collation;
-use pyql_catalog::consent::Finding;
+use pyql_catalog::consent::{Consent, Finding};
 use pyql_catalog::generated::{assigning_routine, is_generated};
 use pyql_catalog::original::Original;
 use pyql_catalog::schema::{Schema, Table};
@@ -482,6 +482,9 @@ impl From<String> for Alteration {
     }
 }
 
+/// The kind of the findings about roles whose code would run with the privileges of pyql's user.
+pub const TRUST: &str = "trust";
+
 /// Keeps other programs from writing. The triggers read the table `guard` of [`crate::state`].
 #[boxed_async]
 pub trait WriteFence: Send {
@@ -499,6 +502,28 @@ pub trait WriteFence: Send {
     /// Whether [`WriteFence::shield_other_users`] has changed something that is not undone yet.
     async fn has_shield(&mut self) -> Result<bool> {
         Ok(false)
+    }
+
+    /// Names the roles that own a schema in which pyql would keep its objects, unless they have pyql's privileges.
+    async fn foreign_schemas(&mut self) -> Result<Vec<Finding>> {
+        Ok(Vec::new())
+    }
+
+    /// Stores the roles that are accepted with [`TRUST`]. Their code, and that of their members, may run
+    /// with the privileges of pyql's user.
+    async fn trust(&mut self, _consent: &Consent) -> Result<()> {
+        Ok(())
+    }
+
+    /// Returns the names of the findings that [`WriteFence::trust`] would settle.
+    async fn trusted_with(&mut self, _consent: &Consent) -> Result<Vec<String>> {
+        Ok(Vec::new())
+    }
+
+    /// Closes pyql's tables with copies of rows to other roles, and keeps their objects out of this session.
+    /// Privileges and row security can change at any time, so a writer repeats this.
+    async fn exclude_other_roles(&mut self, _schema: &Schema) -> Result<()> {
+        Ok(())
     }
 
     /// Prepares the database for pyql's own tables.

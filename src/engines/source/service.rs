@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use pyql_base::runtime::{Instant, Runtime};
+use pyql_catalog::consent::flags_for;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::server_objects::ExtensionTrial;
 use pyql_catalog::{EngineKind, SequenceValues};
@@ -16,6 +17,7 @@ use pyql_engine::source::maintenance::Maintenance;
 use pyql_engine::source::message::{
     Scope, SnapshotRequest, SnapshotStep, SourceAnswer, SourceError, SourceRequest, SwitchStep,
 };
+use pyql_introspection::definitions::Report;
 use pyql_plan::Planner;
 use pyql_types::id::ClusterId;
 use pyql_types::write::Failure;
@@ -24,7 +26,7 @@ use tokio::sync::Mutex;
 use crate::auth_query::AuthQuery;
 use crate::capture;
 use crate::drift;
-use crate::engine::{Connection, Engine};
+use crate::engine::{Connection, Engine, TRUST};
 use crate::import::Examination;
 use crate::in_place::{self, InPlace, Overwritable};
 use crate::locks;
@@ -33,7 +35,7 @@ use crate::refill::SavedSchema;
 use crate::restore::Restore;
 use crate::shard_tables;
 use crate::snapshot::Snapshot;
-use crate::state::{self, Claim, claim_of};
+use crate::state::{self, Claim, claim_of, entry};
 use crate::stream::Stream;
 use crate::suspend::check_unrestored;
 use crate::switch::Switch;
@@ -423,6 +425,7 @@ impl SourceService {
             let refusal = format!("{finding}. Restart the agent to accept that.");
             examined.definitions.report.refusals.push(refusal);
         }
+        leave_trust_to_operator(connection, &mut examined.definitions.report).await?;
         Ok(SourceAnswer::Examined(Box::new(examined.definitions)))
     }
 
@@ -440,6 +443,7 @@ impl SourceService {
                 is_ended: false,
             };
             state::create(connection, claim, self.database, write_to).await?;
+            connection.exclude_other_roles(&Schema::empty()).await?;
         }
         self.is_claimed.store(true, Ordering::Relaxed);
         expect_claim(connection, cluster).await
@@ -609,4 +613,34 @@ fn for_client<T>(
             None => Err(error.into()),
         },
     }
+}
+
+/// Only the agent's operator can lend its privileges to a role, so no client's consent settles such a finding.
+/// Once the tables are a replica, each write checks their code instead.
+async fn leave_trust_to_operator(
+    connection: &mut dyn Connection,
+    report: &mut Report,
+) -> Result<(), SourceError> {
+    let untrusted: Vec<_> = (report.needs_consent)
+        .extract_if(.., |finding| finding.kind() == TRUST)
+        .map(|finding| {
+            let flag = flags_for(std::slice::from_ref(&finding));
+            format!(
+                "{} To trust the role, restart the agent with {flag}",
+                finding.text
+            )
+        })
+        .collect();
+    if untrusted.is_empty() {
+        return Ok(());
+    }
+    if claim_of(connection).await?.is_none() {
+        report.refusals.extend(untrusted);
+    } else if state::get::<LogPosition>(connection, entry::POSITION)
+        .await?
+        .is_none()
+    {
+        report.cutover_obstacles.extend(untrusted);
+    }
+    Ok(())
 }

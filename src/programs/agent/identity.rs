@@ -102,13 +102,15 @@ impl Identities {
         let known = logged.or(joined).or(first.map(|uuid| (Shard::FIRST, uuid)));
         let (former, uuid) = known.unwrap_or((Shard::FIRST, runtime.random_uuid()));
         database.check_login().await?;
-        shield_other_users(&wanted.location, &config.consent, runtime).await?;
+        let is_new = known.is_none() && !wanted.is_released;
+        shield_other_users(&wanted.location, is_new, &config.consent, runtime).await?;
         database.identify(for_first(former, uuid)).await?;
         let (mut connection, is_mirror) = connect(&wanted.location, runtime).await?;
         let connection = &mut *connection;
-        if known.is_none() && !is_mirror && !wanted.is_released {
+        if is_new && !is_mirror {
             refuse_reserved(connection).await?;
         }
+        connection.trust(&config.consent).await.map_err(unread)?;
         let held = shard_tables::read(connection).await.map_err(unread)?;
         let stored = shard_tables::identity(connection, former)
             .await
@@ -270,6 +272,7 @@ async fn connect(
 /// Must precede pyql's first table in a database. Fails without the consent that this needs.
 async fn shield_other_users(
     location: &DatabaseLocation,
+    is_new: bool,
     consent: &Consent,
     runtime: &Runtime,
 ) -> Result<()> {
@@ -278,7 +281,10 @@ async fn shield_other_users(
         return Ok(());
     }
     let mut connection = database.source().connect(runtime).await.map_err(unread)?;
-    let findings = connection.first_table_findings().await.map_err(unread)?;
+    let mut findings = connection.first_table_findings().await.map_err(unread)?;
+    if is_new {
+        findings.extend(connection.foreign_schemas().await.map_err(unread)?);
+    }
     let missing = consent.missing(findings);
     if missing.is_empty() {
         return connection.shield_other_users().await.map_err(unread);

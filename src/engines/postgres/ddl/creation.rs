@@ -6,6 +6,7 @@ use pyql_binder::constant_context;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::named::{NamedObject, ObjectChange};
 use pyql_catalog::properties::Properties;
+use pyql_catalog::routine::Routine;
 use pyql_catalog::schema::{CommentTarget, Namespace, Schema, Sequence, Table};
 use pyql_expression::context::Context;
 use pyql_expression::function::definitions;
@@ -67,6 +68,13 @@ impl<'a> Generator<'a> {
         })
     }
 
+    fn create_routine(&self, routine: &Routine) -> Translation<Vec<String>> {
+        let server = (self.roles, &self.context);
+        let mut statements = super::put_routine(routine, self.step(), self.roles, &self.context);
+        statements.extend(privileges::give_definer(routine, self.schema, server)?);
+        Ok(statements)
+    }
+
     fn create_object(&self, part: Part) -> Translation<Option<Vec<String>>> {
         let schema = self.schema;
         let context = &self.context;
@@ -96,10 +104,9 @@ impl<'a> Generator<'a> {
                     .map(|check| types::add_check(user, check, context))
                     .collect()
             }),
-            Part::Routine(id) => {
-                let routine = schema.routines.get(&id);
-                routine.map(|routine| super::put_routine(routine, step, self.roles, context))
-            }
+            Part::Routine(id) => (schema.routines.get(&id))
+                .map(|routine| self.create_routine(routine))
+                .transpose()?,
             Part::Sequence(id) => schema
                 .sequences
                 .get(&id)
@@ -375,9 +382,15 @@ pub(crate) fn creation(schema: &Schema, roles: &ServerRoles) -> Creation {
             // An object that the source still has keeps its grants and comments.
             (_, None) if part.phase(schema) == Phase::Remarks => continue,
             (Part::Routine(id), _) => {
-                let create =
-                    objects::create_unowned_routine(&schema.routines[&id], &generator.context);
-                create.replacen(" OR REPLACE", "", 1)
+                let routine = &schema.routines[&id];
+                let context = &generator.context;
+                let create = objects::create_unowned_routine(routine, context);
+                let create = create.replacen(" OR REPLACE", "", 1);
+                let given = privileges::give_definer(routine, schema, (roles, context));
+                or_failure(given.map(|give| match give {
+                    Some(give) => format!("{create}; {give}"),
+                    None => create,
+                }))
             }
             _ => or_failure(generator.create(part)),
         };

@@ -52,6 +52,7 @@ pub(crate) fn translate(step: SchemaStep<'_>, server: &ServerRoles) -> Translati
     let mut out = Alteration::default();
     let before = step.before;
     let context = &described(step);
+    privileges::expect_definer_owner(step, (server, context))?;
     match step.change {
         change if types::follows_definition(change, before) => {}
         Change::CreateNamespace(new) => out.now = vec![create_namespace(*new, before)],

@@ -6,8 +6,10 @@
 
 use std::collections::BTreeSet;
 
-use pyql_catalog::object_privileges::{DefaultGrants, ObjectPrivileges, Policy};
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::object_privileges::{DefaultGrants, ObjectPrivileges, Policy, PrivilegeChange};
 use pyql_catalog::privilege::{Grants, Kind, Privileges, Role};
+use pyql_catalog::routine::Routine;
 use pyql_catalog::schema::{Namespace, Schema, Table};
 use pyql_catalog::source::Phase;
 use pyql_expression::context::Context;
@@ -541,7 +543,47 @@ pub(crate) fn is_ready(oid: u32, schema: &Schema, server: &ServerRoles) -> bool 
     Access::of(oid, schema, server).is_ready()
 }
 
+/// The statement that gives a new SECURITY DEFINER routine to its owner, unless the agent's role stands for
+/// that owner. Without it, whoever may call the routine would have the agent's privileges.
+pub(super) fn give_definer(
+    routine: &Routine,
+    schema: &Schema,
+    (server, context): (&ServerRoles, &Context),
+) -> Translation<Option<String>> {
+    let access = Access::of(routine.id.0, schema, server);
+    if !routine.options.is_security_definer || server.is_database_owner(access.privileges.owner) {
+        return Ok(None);
+    }
+    let owner = access.owner();
+    let owner = owner.ok_or("a SECURITY DEFINER routine whose owner the server lacks")?;
+    let signature = objects::signature(routine, context);
+    Ok(Some(format!("ALTER {signature} OWNER TO {owner}")))
+}
+
+/// Refuses a change after which a source would run a SECURITY DEFINER routine as another role than pyql does.
+pub(super) fn expect_definer_owner(
+    step: SchemaStep<'_>,
+    (server, context): (&ServerRoles, &Context),
+) -> Translation<()> {
+    let owner = |oid: u32, schema: &Schema| schema.privileges_of(oid).owner;
+    let id = match step.change {
+        SchemaChange::PutRoutine(routine) if routine.options.is_security_definer => routine.id,
+        SchemaChange::Privileges(PrivilegeChange::Put(oid, _))
+            if owner(*oid, step.before) != owner(*oid, step.after) =>
+        {
+            ObjectId(*oid)
+        }
+        _ => return Ok(()),
+    };
+    match step.last.routines.get(&id) {
+        Some(routine) => give_definer(routine, step.last, (server, context))
+            .map(drop)
+            .map_err(|what| format!("{what}, until an admin calls pyql.map_role,")),
+        None => Ok(()),
+    }
+}
+
 /// Whether the server's owner of an object is the counterpart of its owner in pyql.
-pub(super) fn has_own_owner(oid: u32, schema: &Schema, server: &ServerRoles) -> bool {
+pub(crate) fn has_own_owner(oid: u32, schema: &Schema, server: &ServerRoles) -> bool {
     Access::of(oid, schema, server).owner().is_some()
 }

@@ -11,7 +11,7 @@ use pyql_source::engine::Queries;
 use pyql_source::layout::Syntax;
 use pyql_source::mirror::as_tables;
 use pyql_source::state;
-use pyql_types::id::UserId;
+use pyql_types::id::{ObjectId, UserId};
 use pyql_types::name::joined;
 use serde::{Deserialize, Serialize};
 
@@ -42,6 +42,8 @@ pub(crate) struct Account {
     pub(super) follows_server: bool,
     /// Whether the mirror ends, so that nothing has to wait any more.
     pub(super) is_released: bool,
+    /// The routines that a release [creates last](super::untrusted).
+    pub(super) held_back: BTreeSet<ObjectId>,
     /// The uuid of a source, with the objects that it has adopted.
     source: Option<(uuid::Uuid, Share)>,
     /// Exists while a mirror takes a copy.
@@ -92,6 +94,8 @@ impl Account {
         let [role, may_replace] = connection.texts(sql).await?.pop().unwrap_or_default();
         let mut roles = ServerRoles::read(connection).await?;
         roles.of_mirror = Some(stored.role_names.clone());
+        let trusted = connection.list(&crate::trust::trusted_names()).await?;
+        roles.trusted.extend(trusted);
         Ok(Account {
             server: Server {
                 roles,
@@ -107,6 +111,7 @@ impl Account {
             leftovers: Vec::new(),
             follows_server: false,
             is_released: false,
+            held_back: BTreeSet::new(),
             source: connection
                 .source
                 .map(|database| (database, Share::default())),

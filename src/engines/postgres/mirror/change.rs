@@ -25,7 +25,7 @@ use crate::ddl::parts::{self, Part, Phase};
 use crate::ddl::{self, properties, types};
 use crate::name_conflicts::move_aside;
 use crate::session::Session;
-use crate::{ownership, privileges};
+use crate::{ownership, privileges, trust};
 
 /// See [`pyql_source::mirror::Mirror::begin_changes`].
 pub(super) async fn check_ownership(
@@ -107,6 +107,9 @@ impl Editor<'_> {
             && let Some(table) = change.table().and_then(|id| before.table(id))
         {
             self.run(&ownership::proof(table)).await?;
+        }
+        for proof in trust::proofs_for(change, before) {
+            self.run(&proof).await?;
         }
 
         let old = concerned(change, before, before);
@@ -422,11 +425,14 @@ impl Editor<'_> {
         // A source has brought the privileges of its schema `public`, which is not pyql's otherwise.
         let is_own = self.account.owns(object)
             || self.account.is_source() && object == Part::Namespace(Namespace::Public.oid());
-        let may_alter = is_own && self.account.has(part) && !self.lacks_roles(part, after);
+        let may_alter = is_own
+            && self.account.has(part)
+            && !self.lacks_roles(part, after)
+            && self.distrust(part, after).is_none();
         if !(may_alter && self.translate(step).await?) {
             self.renew(part, before).await?;
         }
-        Ok(())
+        self.follow_row_security(oid, step).await
     }
 }
 

@@ -267,6 +267,9 @@ impl Editor<'_> {
         {
             return Some((format!("it needs {}", describe(need, schema)), Retry::Soon));
         }
+        if let Some(reason) = self.distrust(part, schema) {
+            return Some((reason.to_owned(), Retry::Never));
+        }
         if account.is_final(part, schema) {
             return None;
         }

@@ -29,6 +29,7 @@ mod renaming;
 mod repair;
 mod sequences;
 pub(crate) mod staging;
+mod untrusted;
 mod withheld;
 
 use std::collections::BTreeSet;
@@ -54,7 +55,7 @@ use crate::ddl::parts::Part;
 use crate::search_path::Until;
 use crate::source::connection::SourceConnection;
 use crate::values::Parameter;
-use crate::{locks, ownership, statistics};
+use crate::{locks, ownership, statistics, trust};
 
 /// Changes the definitions of a mirror in an open transaction.
 struct Editor<'a> {
@@ -73,6 +74,7 @@ impl<'a> Editor<'a> {
                 if !connection.is_mirror {
                     own_tables::create_lists(connection).await?;
                 }
+                trust::install(connection).await?;
                 Box::new(Account::read(connection).await?)
             }
         };
@@ -102,6 +104,7 @@ impl<'a> Editor<'a> {
         self.run("SAVEPOINT attempt").await?;
         let settings = objects::settings(schema);
         let path = self.connection.search_path(Until::TransactionEnds);
+        let sql = trust::checked(sql);
         let sql = format!("{settings}; {sql}; {path}; RELEASE attempt");
         match self.run(&sql).await {
             Err(error) if is_refusal(&error) => {

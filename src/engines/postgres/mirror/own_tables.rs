@@ -177,7 +177,8 @@ pub(super) async fn drop_all(connection: &mut SourceConnection) -> Result<()> {
         "DROP FUNCTION IF EXISTS pyql.fold_case, pyql.upper_case; EXCEPTION WHEN dependent_objects_still_exist THEN",
     );
     let sql = format!(
-        "DROP TABLE IF EXISTS pyql.privileges, pyql.may_replace; {}; {functions}",
+        "DROP TABLE IF EXISTS pyql.privileges, pyql.may_replace; {}; {}; {functions}",
+        crate::trust::UNINSTALL,
         ownership::DROP_PROOF
     );
     connection.run(&sql).await.map(drop)

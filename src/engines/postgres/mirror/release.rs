@@ -91,8 +91,10 @@ impl Editor<'_> {
         roles.is_superuser = true;
         roles.bypasses_row_security = true;
         self.account.prune(tables);
+        self.hold_back_untrusted(logged).await?;
         let tables = &self.complete_tables(tables).await?;
         let schema = &self.materialize(tables, whole, &mut losses).await?;
+        self.create_held_back(schema).await?;
         self.add_generating_triggers(schema).await?;
         // No rollback would undo it.
         if mode == ReleaseMode::Final {

@@ -33,7 +33,7 @@ use super::{
 };
 use crate::ddl::roles::ServerRoles;
 use crate::search_path::{self, Until};
-use crate::{ddl, ownership};
+use crate::{ddl, ownership, trust};
 
 /// The number of sequences that one query reads.
 const COUNTERS_MAX: usize = 200;
@@ -104,6 +104,7 @@ impl Catalog for SourceConnection {
         // A change after this is noticed, whether the queries below have seen it or not.
         let fingerprint = self.fingerprint().await?;
         let chosen = Chosen(&scope.chosen);
+        let own_path = search_path::schemas(self).await?;
         self.run("SET search_path = ''").await?;
         crate::mirror::hide_mirrored(self).await?;
         let mut draft = definitions::read(self, scope, planner).await?;
@@ -115,7 +116,7 @@ impl Catalog for SourceConnection {
             .await?;
         draft.found.server_version = version.concat().parse().ok();
         let search_path = settings::read(self, &mut draft.found).await?;
-        requirements::name_trusted_roles(self, &search_path, draft.report()).await?;
+        trust::owners::ask(self, chosen, &own_path, draft.report()).await?;
         other_users::name(self, chosen, draft.report()).await?;
         padded_keys::name(self, chosen, draft.report()).await?;
         remainder::name(self, chosen, draft.report()).await?;
@@ -309,6 +310,9 @@ impl Catalog for SourceConnection {
         {
             let extension = publications::extension(self.session.version());
             alteration.now.push(extension);
+        }
+        if let Ok(alteration) = &mut translated {
+            trust::guard(alteration, step);
         }
         Ok(translated)
     }

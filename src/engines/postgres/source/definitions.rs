@@ -26,11 +26,11 @@ use crate::locale::{LOCALE, locale};
 
 /// The tables to import, by their flat names; all if there are none.
 #[derive(Clone, Copy)]
-pub(super) struct Chosen<'a>(pub(super) &'a [String]);
+pub(crate) struct Chosen<'a>(pub(super) &'a [String]);
 
 impl Chosen<'_> {
     /// Whether an object of this table, or of none if the name is empty, is imported.
-    pub(super) fn has(self, table: &str) -> bool {
+    pub(crate) fn has(self, table: &str) -> bool {
         self.0.is_empty() || table.is_empty() || self.0.iter().any(|other| other == table)
     }
 }

@@ -9,7 +9,7 @@
 
 use std::collections::HashSet;
 
-use pyql_catalog::consent::Finding;
+use pyql_catalog::consent::{Consent, Finding};
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::Result;
 use pyql_engine::source::message::LargeObjectOwners;
@@ -24,8 +24,9 @@ use super::large_objects;
 use super::publications;
 use super::requirements::{SILENCE_TRIGGERS, may_silence_triggers};
 use crate::ownership::{self, FUNCTION, is_fence_of};
-use crate::search_path;
+use crate::search_path::{self, Until};
 use crate::settings::LOOK_UP_PLANS;
+use crate::trust::{self, own_tables, owners};
 
 /// Any role can set `pyql.writer`, so that only counts for those who control pyql's own objects.
 pub(crate) const IS_OUTSIDER: &str =
@@ -129,10 +130,28 @@ impl WriteFence for SourceConnection {
         publications::has_stand_ins(self).await
     }
 
+    async fn foreign_schemas(&mut self) -> Result<Vec<Finding>> {
+        owners::foreign_schemas(self).await
+    }
+
+    async fn trust(&mut self, consent: &Consent) -> Result<()> {
+        owners::accept(self, consent).await
+    }
+
+    async fn trusted_with(&mut self, consent: &Consent) -> Result<Vec<String>> {
+        owners::members(self, consent).await
+    }
+
+    async fn exclude_other_roles(&mut self, schema: &Schema) -> Result<()> {
+        let has_policies = (schema.privileges.values()).any(|object| object.has_row_security);
+        let close = own_tables::close(has_policies);
+        let path = self.search_path(Until::SessionEnds);
+        self.run(&format!("{close}; {path}")).await.map(drop)
+    }
+
     async fn enter(&mut self) -> Result<()> {
-        self.run(&create_function(self.config.shard))
-            .await
-            .map(drop)
+        self.run(&create_function(self.config.shard)).await?;
+        trust::install(self).await
     }
 
     async fn leave(&mut self) -> Result<()> {
@@ -146,8 +165,9 @@ impl WriteFence for SourceConnection {
         if shard_tables::others(self).await?.is_empty() {
             // A released mirror may have left an index that needs one of the functions.
             self.run(&format!(
-                "DROP TABLE IF EXISTS pyql.privileges; DO $$ BEGIN {}; DROP FUNCTION IF EXISTS pyql.fold_case, pyql.upper_case; \
+                "DROP TABLE IF EXISTS pyql.privileges; {}; DO $$ BEGIN {}; DROP FUNCTION IF EXISTS pyql.fold_case, pyql.upper_case; \
                  EXCEPTION WHEN dependent_objects_still_exist THEN END $$",
+                trust::UNINSTALL,
                 ownership::DROP_PROOF
             ))
             .await?;
@@ -194,7 +214,8 @@ impl WriteFence for SourceConnection {
 
     async fn prove_ownership(&mut self, table: &Table, is_whole: bool) -> Result<()> {
         if is_whole {
-            self.run(&ownership::proof(table)).await?;
+            let proofs = [ownership::proof(table), trust::proof(table)];
+            self.run(&proofs.join("; ")).await?;
         }
         Ok(())
     }
@@ -232,7 +253,7 @@ impl WriteFence for SourceConnection {
         Ok(statements)
     }
 
-    async fn become_writer(&mut self, _: &Schema) -> Result<()> {
+    async fn become_writer(&mut self, schema: &Schema) -> Result<()> {
         let is_own = is_fence_of(self.config.shard);
         let lock = lock_keys(self.config.shard, WRITER_LOCK);
         let pass = self.config.shard.name("on");
@@ -260,6 +281,8 @@ impl WriteFence for SourceConnection {
         {
             self.run(&crate::stored::CREATE_CASE_FUNCTIONS).await?;
         }
+        trust::install(self).await?;
+        self.exclude_other_roles(schema).await?;
         // A mirror has only the triggers that its owner has added.
         if is_silent || self.is_mirror {
             return Ok(());

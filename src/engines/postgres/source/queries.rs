@@ -5,7 +5,7 @@
 /// Precedes each query. `spaces` has the user's schemas, and `relations` what they have in
 /// `pg_class` apart from the members of extensions, among which [mirrored](crate::mirror::hide_mirrored)
 /// objects count. `root` is the flat name of a table, or of the one whose partition it is.
-pub(super) const COMMON: &str = "
+pub(crate) const COMMON: &str = "
     WITH spaces AS (
         SELECT oid, nspname FROM pg_namespace WHERE nspname !~ '^(pg_|(information_schema|pyql|pyql_kept|pyql_large_objects)$)'),
     mirrored (classid, objid) AS (SELECT split_part(own, ':', 1)::oid, split_part(own, ':', 2)::oid

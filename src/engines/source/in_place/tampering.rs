@@ -64,6 +64,9 @@ impl Writer {
             .await?;
         self.is_unfinished |= self.readable.is_due();
 
+        let logged = &self.tables.logged;
+        self.tables.connection.exclude_other_roles(logged).await?;
+
         // The pause grows with the duration of the check, so that a large schema does not slow
         // writes.
         let now = self.runtime.now();

@@ -764,6 +764,7 @@ impl WriteConnection for Writer {
             self.connection().run(&sql).await?;
             self.update_readable().await?;
             self.record_versions().await?;
+            self.connection().exclude_other_roles(schema).await?;
         }
 
         // The position commits with the rows, so that no entry is applied twice after a crash.

@@ -14,6 +14,7 @@ use pyql_engine::source::message::Scope;
 use pyql_introspection::access::WITHOUT_AUTH_QUERY;
 use pyql_introspection::definitions::Report;
 use pyql_node::recover::stopped_state;
+use pyql_source::engine::TRUST;
 use pyql_source::import::Examination;
 use pyql_source::mirror::withheld_triggers;
 
@@ -351,6 +352,13 @@ pub(super) async fn examine(setup: &Setup<'_>) -> Result<(Examination, Report)> 
     };
     let found = forecast(&*source.engine, &scope, setup.runtime).await;
     let (examined, mut report) = found.map_err(|error| source.unread(&error))?;
+    if (report.needs_consent.iter()).any(|finding| finding.kind() == TRUST) {
+        // The operator may have accepted a group of the role.
+        let mut connection = source.connect(setup.runtime).await?;
+        let trusted = connection.trusted_with(&setup.accepted).await;
+        let trusted = trusted.map_err(|error| source.unread(&error))?;
+        (report.needs_consent).retain(|finding| !trusted.contains(&finding.name));
+    }
     report.needs_consent.extend(of_mirrors);
     report.notes.extend(mirrors_without_triggers(setup).await?);
     // The proxy copies no rows, so it needs no change stream.
