@@ -9,6 +9,7 @@ mod bank;
 mod catalog;
 mod collations;
 mod copies;
+mod cutback;
 mod databases;
 mod definitions;
 mod dialect;
@@ -341,7 +342,6 @@ tests! {
     following_postgresql_reports_what_it_misses: self::following::gaps_of_postgres().await,
     following_mysql_reports_what_it_misses: self::following::gaps_of_mysql().await,
     cutover_from_standby_waits_for_a_recovered_xa_transaction: self::following::recovered_transaction().await,
-    table_that_is_imported_again_keeps_row_security: rotate(Kind::MYSQL_AND_FILE, self::following::row_security),
     mysql_8_that_hides_generated_keys_is_not_followed_nightly: self::following::hidden_keys(),
     following_mysql_keeps_names_and_values: self::following::names_and_values().await,
     following_adds_columns_in_place: rotate(Kind::SERVERS, self::altered::columns),

@@ -84,10 +84,17 @@ pub struct Carried {
     /// The generated columns that pyql cannot compute, by table.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub omitted_columns: BTreeMap<TableId, Vec<OmittedColumn>>,
+    /// Set by a cutback to a MySQL or SQLite source that had all schema changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub own_types: Option<OwnTypes>,
     /// Set by a proxy. Without it, the ids of roles are derived from this data cluster and its source.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub role_origin: Option<RoleOrigin>,
 }
+
+/// The columns whose type the source cannot declare, such as `uuid`, by the names of table and column.
+/// Each has the type that an import would give it. It keeps its own type while that stays the same.
+pub type OwnTypes = BTreeMap<String, BTreeMap<String, String>>;
 
 /// What the ids of a server's roles are derived from. Data clusters with the same origin share their roles.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Msgpack)]

@@ -3,6 +3,7 @@
 //! The data cluster closes for writes, and the source confirms that it has all of them. The cutback is
 //! decided when the log ends the source's replica. Its write fence opens after that.
 
+use pyql_catalog::group::Format;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::source::Phase;
 use pyql_catalog::{EngineKind, ReplicaState};
@@ -12,7 +13,7 @@ use pyql_engine::source::message::{Position, SourceError, SourceRequest, SwitchS
 use crate::failure::{Failure, Result};
 use crate::migration::Migration;
 use crate::work::ImportTransaction;
-use crate::{counters, define};
+use crate::{counters, define, keep};
 
 const MISSED_CHANGES: &str = "the source has missed schema changes. Its table pyql.pending lists what it still lacks, \
     and a table that could not be altered is now in its schema pyql_kept";
@@ -36,6 +37,10 @@ impl Migration {
         scope.skips_stream = false;
         let definitions = agent.examine(scope).await?;
         let has_stream = definitions.report.stream_obstacles.is_empty();
+        let format = self.site.cluster.log.node.catalog().common_format();
+        let keeps_types =
+            agent.0.engine() != EngineKind::Postgres && !discards && format >= Format::V0_7;
+        let own_types = keeps_types.then(|| keep::types::find(&schema, &definitions));
         self.site.update(|source| source.number += 1).await?;
         let number = self.site.source()?.number;
         if has_stream {
@@ -53,6 +58,7 @@ impl Migration {
         let source = work.source_mut();
         (source.phase, source.has_stream, source.chosen) = (Phase::CuttingBack, has_stream, chosen);
         source.imported = define::remembered(&definitions);
+        source.carried.own_types = own_types;
         work.commit().await?;
         let decided = self.decide_cutback(discards).await;
         self.end_cutback(decided.clone().ok()).await?;

@@ -14,7 +14,7 @@
 //! - `migration` is what the steps share, with `lag`;
 //! - `define` creates objects, `load` copies rows through a `pipeline`, `counters` carries sequences;
 //! - `carry` brings roles, grants, settings and the rows of materialized views;
-//! - `protection` keeps the grants and the row security of a table that is created again;
+//! - `keep` keeps what only pyql has of a table that is imported again;
 //! - `omitted` copies the generated columns that pyql cannot compute, when their source leaves;
 //! - `follow` reads the change stream, and `apply` writes its changes;
 //! - `work` is a transaction of the data cluster, `agent` calls the source, and `failure` is their error.
@@ -40,6 +40,7 @@ mod failure;
 mod follow;
 mod import;
 mod invariants;
+mod keep;
 mod lag;
 mod load;
 mod losses;
@@ -47,7 +48,6 @@ mod migration;
 mod native;
 mod omitted;
 mod pipeline;
-mod protection;
 mod published;
 mod refill;
 mod release;

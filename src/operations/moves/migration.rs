@@ -22,8 +22,8 @@ use crate::agent::Agent;
 use crate::counters;
 use crate::failure::{Failure, Result};
 use crate::follow::Follower;
+use crate::keep::Questions;
 use crate::lag::{Heartbeat, Lag};
-use crate::protection::DroppedNotes;
 use crate::work::{ImportTransaction, MoveContext};
 
 /// The shortest interval at which the source's definitions and its lag are looked at.
@@ -49,8 +49,7 @@ pub(crate) struct Migration {
     pub(crate) known: Option<Arc<Definitions>>,
     /// Their report, with what the data cluster has refused.
     pub(crate) report: Report,
-    /// The notes that name the policies and views which the imports of this term have dropped.
-    pub(crate) dropped: DroppedNotes,
+    pub(crate) questions: Questions,
     pub(crate) doubts: Doubts,
     pub(crate) follower: Option<Follower>,
     /// Shared with the driver, which shows it while a step runs.
@@ -76,7 +75,7 @@ impl Migration {
             manager,
             known: None,
             report: Report::default(),
-            dropped: DroppedNotes::default(),
+            questions: Questions::default(),
             doubts: Doubts::default(),
             follower: None,
             lag: Arc::default(),

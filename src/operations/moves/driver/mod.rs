@@ -514,6 +514,9 @@ impl Driver {
                     .and(Ok(Vec::new()))
             }
             Order::Reimport(tables) if self.is_serving() => self.reimport_in_place(&tables).await,
+            Order::Reimport(tables) if self.answers_on_standby(&tables) => Ok(vec![
+                "the next cutover imports these tables without the named objects".to_owned(),
+            ]),
             Order::Reimport(tables) => match self.reimport(&tables).await {
                 Ok(()) => return self.awaiting.push(reply),
                 Err(failure) => Err(failure),
@@ -606,6 +609,26 @@ impl Driver {
         migration.site.update(begin).await
     }
 
+    /// Takes `pyql.reimport` as the answer to the question at which a cutover from standby has stopped.
+    fn answers_on_standby(&mut self, names: &[String]) -> bool {
+        let site = &self.migration.site;
+        let is_on_standby = site
+            .source()
+            .is_ok_and(|source| source.phase == Phase::Standby);
+        let Some(schema) = site.schema().ok().filter(|_| is_on_standby) else {
+            return false;
+        };
+        let mut has_answered = false;
+        for table in schema
+            .tables
+            .values()
+            .filter(|table| names.contains(&table.name))
+        {
+            has_answered |= self.migration.questions.answer(table.id);
+        }
+        has_answered
+    }
+
     async fn reimport(&mut self, names: &[String]) -> Result<()> {
         let phase = self.migration.site.source()?.phase;
         let schema = self.migration.site.schema()?;
@@ -631,10 +654,9 @@ impl Driver {
                     format!("table \"{name}\" was not imported"),
                 )
             };
-            self.migration
-                .doubts
-                .tables
-                .insert(*table.ok_or_else(unknown)?);
+            let table = *table.ok_or_else(unknown)?;
+            self.migration.doubts.tables.insert(table);
+            self.migration.questions.answer(table);
         }
         self.migration.known = None;
         Ok(())
