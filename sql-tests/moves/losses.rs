@@ -18,7 +18,7 @@ const SHOP: &str = "
         level tinyint, born timestamp NULL, changed timestamp NULL ON UPDATE CURRENT_TIMESTAMP,
         UNIQUE (email(191))) CHARSET utf8mb4;
     CREATE TABLE orders (id int PRIMARY KEY, buyer int unsigned, note varchar(9), shout varchar(9) AS (upper(note)) STORED,
-        changed timestamp NULL ON UPDATE CURRENT_TIMESTAMP, FOREIGN KEY (buyer) REFERENCES users (id));
+        changed timestamp NULL ON UPDATE CURRENT_TIMESTAMP, FOREIGN KEY (buyer) REFERENCES users (id) ON UPDATE CASCADE);
     CREATE TABLE words (word varchar(9) PRIMARY KEY, flag tinyint(1) AS (ascii(word) - 97) STORED);
     CREATE TABLE uses (word varchar(9), FOREIGN KEY (word) REFERENCES words (word));
     INSERT INTO words (word) VALUES ('b'); INSERT INTO uses VALUES ('B');
@@ -51,6 +51,12 @@ const IN_POSTGRESQL: &[(&str, &str)] = &[
     ("UPDATE orders SET text = 'b' RETURNING shout, changed IS NULL", "B f"),
     ("UPDATE log SET line = line WHERE line = 'b' RETURNING changed IS NULL", "t"),
     ("UPDATE log SET line = 'c' WHERE line = 'b' RETURNING changed IS NULL", "f"),
+    ("ALTER TABLE orders RENAME changed TO edited; ALTER TABLE orders RENAME shout TO loud; ALTER TABLE log DROP changed", ""),
+    ("ALTER TABLE orders ALTER edited TYPE timestamp(0); UPDATE orders SET edited = NULL", ""),
+    ("UPDATE orders SET id = id RETURNING edited IS NULL", "t"),
+    ("UPDATE users SET id = 77 WHERE id = 1; SELECT buyer, edited IS NULL FROM orders", "77 t"),
+    ("UPDATE orders SET text = 'c' RETURNING edited > now() - interval '1 day'", "t"),
+    ("UPDATE log SET line = 'd' WHERE line = 'c' RETURNING line", "d"),
 ];
 
 const EVENTS: &str = "

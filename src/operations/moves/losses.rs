@@ -231,7 +231,7 @@ fn changes_in_postgres(schema: &Schema) -> Vec<String> {
         }
         if let Some(routine) = assigning_routine(schema, table.id) {
             notices.push(format!(
-                "function {} makes the source's automatic assignments in table {name}, now also in cascades. Edit it when you rename or drop a column that it names",
+                "function {} makes the source's automatic assignments in table {name}. The checks on_update_current_timestamp_… and trim_scale_… mark their columns",
                 routine.name
             ));
         }

@@ -10,6 +10,7 @@
 //! A source mirrors the objects that it has not adopted, and a repair edits its adopted objects, too.
 
 mod account;
+mod assignments;
 mod change;
 mod column_changes;
 mod columns;

@@ -96,6 +96,7 @@ impl Editor<'_> {
         let schema = &self.materialize(tables, whole, &mut losses).await?;
         self.create_held_back(schema).await?;
         self.add_generating_triggers(schema).await?;
+        self.free_assignments(schema).await?;
         // No rollback would undo it.
         if mode == ReleaseMode::Final {
             self.position_sequences(schema, values, &mut losses).await?;
