@@ -1,14 +1,14 @@
-//! No detail of a definition gets lost on its way through pyql. The oracle is the server's own dump of a
-//! database that has got the same statements directly.
+//! No detail of a definition gets lost on its way through pyql. The oracle is the server's own catalog, or
+//! the dump of a database that has got the same statements directly.
 
 use std::process::Command;
 
-use pyql_fixtures::Postgres;
+use pyql_fixtures::{Mysql, Postgres};
 
 use super::proxy::{Server, directly, superuser};
 use super::{Kind, failure, output, refused};
 use crate::harness::proxied::Proxied;
-use crate::harness::query::run;
+use crate::harness::query::{answer, run};
 use crate::harness::tests;
 
 /// The objects of one schema, whose name takes the place of `S`.
@@ -149,8 +149,93 @@ async fn parameters_of_large_indexes() {
     }
 }
 
+/// The index was created without strict mode, in which the server refuses it for the table's row.
+async fn refused_undo() {
+    let server = Mysql::start();
+    let tables = "SET sql_mode = ''; CREATE TABLE t (id int PRIMARY KEY, s varchar(9), ratio float DEFAULT 1234.5677,
+            n tinyint AS (length(s) * 100) VIRTUAL, KEY by_n (n));
+        INSERT INTO t (id, s) VALUES (1, 'abc')";
+    server.create("shop", tables);
+    let started = Proxied::try_start(&server.url("shop"), &[], &["--accept=source-rules"]).await;
+    let proxy = started.expect("it joins");
+    let client = proxy.client().await;
+    let inserted = "INSERT INTO t (id, s) VALUES (2, 'a') RETURNING ratio";
+    assert_eq!(answer(&client, inserted).await, "1234.5677");
+
+    let failing = "DROP INDEX by_n; CREATE TABLE y (k varchar(2000) PRIMARY KEY)";
+    assert_eq!(answer(&client, failing).await, "54000");
+    let next = "CREATE TABLE later (id int PRIMARY KEY)";
+    refused(failure(&client, next).await, "by_n");
+    run(&client, "DELETE FROM t WHERE id = 1").await;
+    run(&client, next).await;
+    let definition = server.run("shop", "SHOW CREATE TABLE t");
+    assert!(definition.contains("KEY `by_n`"), "{definition}");
+}
+
+async fn conversions_in_sqlite() {
+    let server = Server::start(Kind::File).await;
+    let file = server.create("shop").await;
+    let tables = "CREATE TABLE t (id integer PRIMARY KEY, body text, shown text, n int, code text DEFAULT (hex('A')), twice int AS (id * 2) VIRTUAL);
+        CREATE TABLE u (id integer PRIMARY KEY, title text); CREATE VIEW inner_view AS SELECT id, hex(title) AS title FROM u; CREATE VIEW titles AS SELECT * FROM inner_view;
+        CREATE VIRTUAL TABLE search USING fts5(body, content=t, content_rowid=id);
+        CREATE VIRTUAL TABLE by_title USING fts5(title, content='titles', content_rowid=id);
+        INSERT INTO t (id, body, shown) VALUES (1, 'a', 'b'); INSERT INTO u VALUES (1, 'c')";
+    directly(&file, tables).await;
+    let flags = ["--accept=source-rules,missing-objects"];
+    let mut proxy = Proxied::try_start(&file, &[], &flags)
+        .await
+        .expect("it joins");
+    let client = proxy.client().await;
+    for (sql, named) in [
+        (
+            "ALTER TABLE t ALTER body TYPE text USING body || 'x'",
+            "full-text index search",
+        ),
+        (
+            "ALTER TABLE u ALTER title TYPE text USING title || 'x'",
+            "full-text index by_title",
+        ),
+        (
+            "ALTER TABLE t ALTER code TYPE int USING code::int",
+            "column code has a default",
+        ),
+    ] {
+        refused(failure(&client, sql).await, named);
+    }
+    for sql in [
+        "ALTER TABLE t ALTER shown TYPE text USING shown || 'x'",
+        "ALTER TABLE t ALTER code DROP DEFAULT, ALTER code TYPE int USING code::int",
+        "ALTER TABLE t ALTER twice TYPE float8",
+        "CREATE TABLE made (id uuid DEFAULT gen_random_uuid(), share float8 DEFAULT random(), token text DEFAULT md5(random()::text), \
+         name text CHECK (name LIKE 'a_*\\%%' AND name NOT LIKE '%z'))",
+    ] {
+        run(&client, sql).await;
+    }
+    proxy.release(&[]).expect("it is released");
+    let kinds =
+        "SELECT name, hidden FROM pragma_table_xinfo('t') WHERE hidden OR dflt_value IS NOT NULL";
+    assert_eq!(directly(&file, kinds).await, "twice 2");
+
+    let rejoined = Proxied::try_start(&file, &[], &flags)
+        .await
+        .expect("it joins again");
+    let client = rejoined.client().await;
+    let inserted =
+        "INSERT INTO made (name) VALUES ('ab*%c') RETURNING length(id), share < 1, length(token)";
+    assert_eq!(answer(&client, inserted).await, "36 t 32");
+    let checks =
+        "SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE conname = 'made_name_check'";
+    let check = answer(&client, checks).await;
+    assert!(
+        check.contains("'a_*\\%%'") && check.contains("'%z'"),
+        "{check}"
+    );
+}
+
 tests! {
     #![ignore = "run by ./test"]
     details_of_definitions_reach_source_mirror_and_dump: details_in_postgresql().await,
     index_of_a_large_table_is_built_with_its_parameters: parameters_of_large_indexes().await,
+    index_that_an_undo_cannot_create_is_not_forgotten: refused_undo().await,
+    sqlite_keeps_what_a_conversion_does_not_name: conversions_in_sqlite().await,
 }

@@ -4,10 +4,11 @@
 
 use std::collections::BTreeMap;
 
+use pyql_base::error::{Error, SqlState};
 use pyql_db_server::connection::Result;
 use pyql_engine::StorageError;
 use pyql_source::engine::Queries;
-use pyql_source::migration::JOURNAL;
+use pyql_source::migration::{JOURNAL, Settled};
 use pyql_source::state;
 use pyql_types::id::TableId;
 use pyql_types::name::quote;
@@ -126,13 +127,16 @@ impl Journal {
                 let clauses = hidden.map(|own| format!("DROP COLUMN {}", quote(&own.name)));
                 Transition { from, to: from }.statement(clauses.collect())
             };
-            run_or_skip(connection, statement).await?;
+            // Only something hidden stays, which the source can serve with.
+            if let Some((statement, error)) = first_refused(connection, statement).await? {
+                tracing::error!(%error, statement, "the source refuses a statement that ends a migration: run it there yourself");
+            }
         }
         Ok(())
     }
 
     /// See [`pyql_source::migration::Migrator::undo`].
-    pub(super) async fn undo(&self, connection: &mut SourceConnection) -> Result<bool> {
+    pub(super) async fn undo(&self, connection: &mut SourceConnection) -> Result<Settled> {
         let located = self.located(connection).await?;
         let names: Vec<_> = located
             .iter()
@@ -151,9 +155,13 @@ impl Journal {
             let serves = pairs
                 .iter()
                 .all(|[found, old]| takes_all_rows(found, old, is_mariadb));
-            return if serves { Ok(false) } else { Err(error) };
+            return match error {
+                _ if !serves => Err(error),
+                _ if is_final(&error) => Ok(Settled::Refused(as_refusal(error))),
+                _ => Ok(Settled::Locked),
+            };
         }
-        Ok(true)
+        Ok(Settled::Whole)
     }
 
     /// The present and the old definition of each old table, once the tables have their old names.
@@ -187,8 +195,10 @@ impl Journal {
         for table in all {
             done = done.and(restore_table(connection, table, is_mariadb).await);
         }
-        done?;
-        run_or_skip(connection, additions).await
+        if done.as_ref().is_err_and(|error| !is_final(error)) {
+            return done;
+        }
+        done.and(add_again(connection, additions).await)
     }
 }
 
@@ -224,23 +234,37 @@ async fn restore_table(
         .iter()
         .filter_map(|part| table.statement(vec![format!("ADD {part}")]))
         .collect();
-    run_or_skip(connection, others).await
+    add_again(connection, others).await
 }
 
-/// Runs statements that the source can serve without. One that the server refuses is left to the owner.
-async fn run_or_skip(
+/// Adds as many of the old indexes and constraints as the server takes. If it refuses one, the journal
+/// must stay, since nothing else has that definition.
+async fn add_again(connection: &mut SourceConnection, statements: Vec<String>) -> Result<()> {
+    let Some((statement, error)) = first_refused(connection, statements).await? else {
+        return Ok(());
+    };
+    let message = format!(
+        "to undo a failed migration, the source must run {statement}, which it refuses ({error}). Remove that cause, \
+         or give the statement up by running this in the source: DELETE FROM {} WHERE name = '{JOURNAL}'",
+        connection.syntax().own("source").replace('"', "`")
+    );
+    let error = Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
+    Err(StorageError::rejected(error))
+}
+
+/// Runs statements that the source can serve without, and returns the first that the server refuses.
+async fn first_refused(
     connection: &mut SourceConnection,
     statements: impl IntoIterator<Item = String>,
-) -> Result<()> {
+) -> Result<Option<(String, StorageError)>> {
+    let mut refused = None;
     for statement in statements {
         match connection.run(&statement).await {
-            Err(error) if is_final(&error) => {
-                tracing::error!(%error, statement, "the source refuses a statement that ends a migration: run it there yourself");
-            }
+            Err(error) if is_final(&error) => refused = refused.or(Some((statement, error))),
             done => drop(done?),
         }
     }
-    Ok(())
+    Ok(refused)
 }
 
 /// Whether the server would refuse a statement again, unlike one that has met a lock or a full disk.

@@ -26,7 +26,7 @@ use pyql_db_server::connection::Result;
 use pyql_engine::StorageError;
 use pyql_macros::boxed_async;
 use pyql_source::engine::{Queries, Translation, untranslatable};
-use pyql_source::migration::{JOURNAL, Migration, Migrator};
+use pyql_source::migration::{JOURNAL, Migration, Migrator, Settled};
 use pyql_source::state;
 use pyql_types::name::{joined, quote};
 
@@ -89,7 +89,7 @@ impl Migrator for SourceConnection {
         Journal::load(self).await?.complete(self).await
     }
 
-    async fn undo(&mut self) -> Result<bool> {
+    async fn undo(&mut self) -> Result<Settled> {
         Journal::load(self).await?.undo(self).await
     }
 
