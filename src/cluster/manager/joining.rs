@@ -444,7 +444,7 @@ impl JoinManager {
         };
         let replica = cluster.replicas.get(&id).ok_or_else(unknown)?;
         cluster.schema.check_open()?;
-        let obstacle = if replica.state.needs_repair() {
+        let obstacle = if replica.state.needs_repair() || replica.state.is_departing() {
             "it is not in sync"
         } else if cluster.schema.is_shared() {
             "the tables come from several databases, each of which decides about its own"

@@ -162,13 +162,7 @@ fn payers(catalog: &Catalog, command: &CatalogCommand) -> Option<Vec<UserId>> {
         | C::SetAccess { cluster, .. }
         | C::BindName { cluster, .. } => owner(cluster),
         // These replace a value of bounded size, or keep the nodes running.
-        C::Joins(
-            JoinChange::SetUsers(_)
-            | JoinChange::SetNetworks(_)
-            | JoinChange::UseConsent(..)
-            | JoinChange::Release(_)
-            | JoinChange::Rejoin(_),
-        )
+        C::Joins(_)
         | C::AddNode { .. }
         | C::DismissNode(_)
         | C::RemoveNode(_)

@@ -27,6 +27,8 @@ use pyql_types::id::{ClusterId, Index, ReplicaId, UserId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::schema::Schema;
+
 /// The stages in the life of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Msgpack)]
 pub enum ReplicaState {
@@ -291,6 +293,16 @@ impl Refusal {
 }
 
 impl ReplicaState {
+    /// The first state of the replica with this endpoint id. Only the replicas with which a data cluster
+    /// is founded begin in sync, since all are empty.
+    pub fn at_join(schema: &Schema, endpoint: Uuid) -> ReplicaState {
+        if schema.is_source(endpoint) && !schema.is_shared() {
+            ReplicaState::Followed
+        } else {
+            ReplicaState::New
+        }
+    }
+
     /// Whether the replica is meant to be in sync, and is not.
     pub fn needs_repair(self) -> bool {
         !matches!(self, ReplicaState::InSync | ReplicaState::Followed) && !self.is_departing()

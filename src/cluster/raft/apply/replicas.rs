@@ -5,6 +5,7 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::group::Epoch;
 use pyql_catalog::life::{Decision, Departure, Event, Life, Refusal, Survivor};
+use pyql_catalog::original::SourceDefinitions;
 use pyql_catalog::placement::Assignment;
 use pyql_catalog::{ClusterState, Replica, ReplicaLocation, ReplicaState, Soundness};
 use pyql_types::id::{ClusterId, Index, NodeId, ReplicaId};
@@ -44,11 +45,7 @@ impl CommandMachine {
             } => {
                 let mut new = empty_replica(*id, *endpoint, location, index);
                 let schema = &self.cluster(*cluster)?.schema;
-                new.state = if schema.is_source(*endpoint) && !schema.is_shared() {
-                    ReplicaState::Followed
-                } else {
-                    ReplicaState::New
-                };
+                new.state = ReplicaState::at_join(schema, *endpoint);
                 if *is_imported {
                     new.weight = 0;
                 }
@@ -80,19 +77,19 @@ impl CommandMachine {
             Command::SaveDefinitions {
                 cluster,
                 definitions,
-            } => {
-                let cluster = self.cluster_mut(*cluster).ok_or_else(no_cluster)?;
-                let stored = &mut cluster.source_definitions;
-                if stored
-                    .as_ref()
-                    .is_none_or(|own| own.version < definitions.version)
-                {
-                    *stored = Some(definitions.clone());
-                }
-            }
+            } => self.save_definitions(*cluster, definitions)?,
             _ => return Err(Error::internal("the command changes no replica")),
         }
         self.note_definition(index);
+        Ok(())
+    }
+
+    fn save_definitions(&mut self, cluster: ClusterId, new: &Arc<SourceDefinitions>) -> Result<()> {
+        let cluster = self.cluster_mut(cluster).ok_or_else(no_cluster)?;
+        let stored = &mut cluster.source_definitions;
+        if stored.as_ref().is_none_or(|old| old.version < new.version) {
+            *stored = Some(new.clone());
+        }
         Ok(())
     }
 

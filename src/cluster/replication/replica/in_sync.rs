@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::life::Departure;
+use pyql_catalog::life::{Departure, Refusal};
 use pyql_catalog::{ReplicaState, Soundness};
 use pyql_raft::command::Command;
 use pyql_types::id::{Index, ReplicaId};
@@ -239,6 +239,9 @@ impl InSyncSet<'_> {
         let unknown = || Error::new(SqlState::UNDEFINED_OBJECT, "the replica does not exist");
         let state = self.state_of(replica).ok_or_else(unknown)?;
         let handle = replicas.handle(replica).ok_or_else(unknown)?;
+        if state.is_departing() {
+            return Err(Refusal::Outdated(state).error(replica));
+        }
         if state == ReplicaState::Followed || copy && replicas.is_protected(&handle) {
             let error = Error::new(
                 SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,

@@ -563,6 +563,25 @@ impl Bench {
         assert!(made.result.is_ok());
     }
 
+    /// Makes a replica an external one, as far as the log knows.
+    pub(super) async fn make_external(&self, id: ReplicaId) {
+        let agent = pyql_catalog::Agent {
+            address: "db:8081".to_owned(),
+            engine: EngineKind::Sqlite,
+            token: String::new(),
+            place: None,
+        };
+        let command = Command::AddReplica {
+            cluster: CLUSTER,
+            id,
+            endpoint: self.replicas.replica(id).expect("it exists").endpoint,
+            location: ReplicaLocation::Remote(agent),
+            is_imported: false,
+        };
+        let logged = self.replicas.log.propose(command).await;
+        assert_eq!(logged.expect("it leads").answer.refused, None);
+    }
+
     /// Makes a replica the serving source of the data cluster.
     pub(super) async fn make_source(&mut self, id: ReplicaId) {
         let source = Source {

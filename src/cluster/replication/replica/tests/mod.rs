@@ -5,6 +5,7 @@ mod bench;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use pyql_catalog::life::Departure;
 use pyql_raft::command::Command;
 use pyql_types::Value;
 use pyql_types::id::{SchemaVersion, TableId};
@@ -696,6 +697,49 @@ fn permission_ends_if_the_source_is_ahead_of_the_log() {
 
         assert_eq!(bench.states()[2], ReplicaState::Quarantined);
         assert!(bench.replicas.is_protected(&source));
+    });
+}
+
+#[test]
+fn leaving_replica_gets_nothing_and_replays_the_log_if_it_stays() {
+    simulate(3, async |bench| {
+        let replicas = bench.replicas.clone();
+        let set = replicas.in_sync_set();
+        let mirror = replicas.handles()[2].clone();
+        bench.make_external(mirror.id).await;
+
+        set.depart(mirror.id, Departure::Leave).await.unwrap();
+        let left_at = bench.fakes[2].position.lock().clone();
+        assert!(bench.write().await.0 < Duration::from_millis(100));
+        bench.settle().await;
+        assert_eq!(bench.states()[2], ReplicaState::Leaving);
+        assert_eq!(bench.fakes[2].position.lock().checksum, left_at.checksum);
+        assert!(replicas.leases().grant(&mirror, Index(0)).is_none());
+
+        set.depart(mirror.id, Departure::Stay).await.unwrap();
+        bench.await_all_in_sync().await;
+        let back_at = bench.fakes[2].position.lock().clone();
+        assert_eq!(back_at.checksum, left_at.checksum + 1);
+        // A copy begins a new incarnation.
+        assert_eq!(back_at.incarnation, left_at.incarnation);
+    });
+}
+
+#[test]
+fn nothing_brings_a_released_replica_back() {
+    simulate(3, async |bench| {
+        let set = bench.replicas.in_sync_set();
+        let mirror = bench.replicas.handles()[2].id;
+        bench.make_external(mirror).await;
+        for step in [Departure::Leave, Departure::Release] {
+            set.depart(mirror, step).await.unwrap();
+        }
+
+        assert!(set.depart(mirror, Departure::Stay).await.is_err());
+        assert!(set.request_repair(mirror, true).await.is_err());
+        set.start_taking_out(mirror, "a late comparison", true);
+        bench.settle().await;
+        assert_eq!(bench.states()[2], ReplicaState::Released);
     });
 }
 
