@@ -35,6 +35,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::group_commit::GroupCommitDelay;
 use super::pipeline::{Pipeline, Refusal};
+use super::restoring::Restores;
 use crate::replica::deciding_source::{has_several_sources, source_of};
 use crate::replica::overlap::OVERLAPPING_MAX;
 use crate::replica::{Decided, Replicas, lock_in_the_way};
@@ -77,6 +78,8 @@ pub struct Sequencer {
     replicas: Arc<Replicas>,
     /// The storage quota to which admitted transactions are charged.
     pub storage: Arc<Storage>,
+    /// The restores in place, during which clients cannot write.
+    pub restores: Arc<Restores>,
     pub(super) watchers: Watchers,
     ordering: Arc<tokio::sync::Mutex<()>>,
 }
@@ -93,6 +96,7 @@ impl Sequencer {
         let (sender, receiver) = mpsc::channel(QUEUE_MAX);
         let stop = tasks.token().clone();
         let storage = Arc::<Storage>::default();
+        let restores = Arc::<Restores>::default();
         let watchers = Watchers::default();
         let ordering = Arc::<tokio::sync::Mutex<()>>::default();
         let recent = RecentWrites::new(watchers.clone());
@@ -100,6 +104,7 @@ impl Sequencer {
             pipeline: Pipeline::new(replicas.clone(), allocator.clone(), recent),
             ordering: ordering.clone(),
             storage: storage.clone(),
+            restores: restores.clone(),
             log: replicas.log.clone(),
             replicas: replicas.clone(),
             allocator,
@@ -111,6 +116,7 @@ impl Sequencer {
             queue: sender,
             ordering,
             storage,
+            restores,
             watchers,
             replicas,
         }
@@ -223,6 +229,7 @@ struct SequencerTask {
     /// Held while entries are formed and in flight.
     ordering: Arc<tokio::sync::Mutex<()>>,
     storage: Arc<Storage>,
+    restores: Arc<Restores>,
     log: Arc<Log>,
     replicas: Arc<Replicas>,
     allocator: Arc<SequenceAllocator>,
@@ -550,6 +557,10 @@ impl SequencerTask {
         if let Some(user) = order.user {
             if !matches!(&order.content, CommitContent::Writes(writes) if writes.is_empty()) {
                 definition.schema.check_open()?;
+                // A restore waits for the locks of prepared transactions, so they must be able to end.
+                if !order.finishes_prepared() {
+                    self.restores.check(self.replicas.runtime.now())?;
+                }
             }
             self.log
                 .node

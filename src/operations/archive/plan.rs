@@ -19,6 +19,7 @@ use crate::unlogged::{self, UnloggedPeriod};
 const READS_MAX: usize = 8;
 
 /// Times are in microseconds since 1970.
+#[derive(Clone)]
 pub struct RestorePlan {
     pub(crate) generation: Generation,
     pub(crate) backup: Backup,

@@ -51,7 +51,9 @@ pub(super) async fn run(job: &Job, restore: &Restore, calls: &mut Calls) -> Resu
             None => complete(job, restore, &stage).await?,
         };
         drop(hold.take());
-        match load(job, restore, staged.insert(ready), approval.as_ref()).await {
+        let loaded = load(job, restore, staged.insert(ready), approval.as_ref()).await;
+        job.end_write_stop();
+        match loaded {
             Ok(()) if approval.is_none() => {}
             Ok(()) => return Ok(()),
             Err(error) => job.update(|progress| progress.failure = Some(JobFailure::from(&error))),

@@ -13,6 +13,7 @@ use pyql_base::runtime::Instant;
 use pyql_catalog::User;
 use pyql_endpoint::CopyProgress;
 use pyql_manager::GroupServices;
+use pyql_replication::restoring::WriteStop;
 use pyql_types::id::UserId;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -27,7 +28,7 @@ use super::privileges::RestoreTarget;
 /// A job that waits for its client ends after this time.
 const IDLE_MAX: Duration = Duration::from_secs(3600);
 
-/// A restore stops loading if its client has not asked for the progress for this time.
+/// A restore stops loading, and lets clients write again, if its own client is silent for this time.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 
 /// The maximum number of notes of a restore.
@@ -65,6 +66,8 @@ pub struct Job {
     /// The time of the client's last request.
     touched: Mutex<Instant>,
     touches: Notify,
+    /// Exists while a restore in place refuses writes.
+    write_stop: Mutex<Option<WriteStop>>,
 }
 
 impl Job {
@@ -108,6 +111,7 @@ impl Job {
             progress: Mutex::new((progress, Arc::default())),
             touched: Mutex::new(services.runtime().now()),
             touches: Notify::new(),
+            write_stop: Mutex::new(None),
         };
         (Arc::new(job), calls)
     }
@@ -135,8 +139,39 @@ impl Job {
     }
 
     pub(super) fn touch(&self) {
-        *self.touched.lock() = self.services.runtime().now();
+        let now = self.services.runtime().now();
+        *self.touched.lock() = now;
+        if let Some(stop) = &*self.write_stop.lock() {
+            stop.extend(now + SILENCE_MAX);
+        }
         self.touches.notify_waiters();
+    }
+
+    /// Refuses the writes of clients to the database that a restore overwrites, for as long as the
+    /// job's own client goes on. Fails unless the user may overwrite that database.
+    pub fn stop_writes(&self) -> Result<()> {
+        let (JobRequest::Restore(restore), false) = (&self.request, self.has_ended()) else {
+            return Err(wrong_call());
+        };
+        let target = RestoreTarget::find(&self.services.catalog(), &*self.user()?, restore)?;
+        if let RestoreTarget::Existing { id, .. } = target {
+            let cluster = self.services.group.parts.led(id).ok_or_else(no_job)?;
+            let until = self.services.runtime().now() + SILENCE_MAX;
+            let stop = cluster.sequencer.restores.stop_writes(until);
+            *self.write_stop.lock() = Some(stop);
+        }
+        Ok(())
+    }
+
+    /// Undoes [`Job::stop_writes`], unless the job is loading the rows.
+    pub fn allow_writes(&self) {
+        if self.cancel.is_cancelled() || self.progress.lock().0.state != JobStatus::Working {
+            self.end_write_stop();
+        }
+    }
+
+    pub(super) fn end_write_stop(&self) {
+        *self.write_stop.lock() = None;
     }
 
     /// The time since the client's last request.
@@ -198,6 +233,7 @@ impl Job {
 
     /// Records the result, and keeps it until the client ends the job.
     pub(super) async fn end(&self, result: Result<()>, calls: &mut Calls) {
+        self.end_write_stop();
         self.update(|progress| {
             progress.state = JobStatus::Ended;
             progress.failure = result.as_ref().err().map(JobFailure::from);

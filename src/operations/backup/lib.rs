@@ -83,7 +83,8 @@ const YIELDS_AFTER: Duration = Duration::from_secs(10);
 
 /// Checks the name and the value of a restored default, such as `("work_mem", "64MB")`, and returns
 /// the change that sets it. Only sessions know which settings exist, so the caller supplies this.
-pub type DefaultCheck = fn(&str, &str) -> Result<DefaultChange>;
+/// The last argument says whether an admin restores it.
+pub type DefaultCheck = fn(&str, &str, bool) -> Result<DefaultChange>;
 
 type Jobs = HashMap<(UserId, Uuid), Arc<Job>>;
 

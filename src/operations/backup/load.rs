@@ -1,11 +1,12 @@
 //! Replaces the contents of a data cluster by one transaction.
 //!
-//! Its rows enter the log as chunks, while clients go on with the old tables. Only the last
-//! entry, which drops these and creates the new ones, makes writers wait.
+//! Its rows enter the log as chunks, while clients still read the old tables. The last entry drops
+//! these and creates the new ones.
 
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use pyql_auth::account::is_admin;
 use pyql_base::error::{Error, Result};
 use pyql_binder::constant_context;
 use pyql_catalog::collation::Definition;
@@ -109,6 +110,7 @@ pub(super) async fn load(
     match &target {
         RestoreTarget::Existing { id, .. } => {
             let cluster = services.group.parts.led(*id).ok_or_else(no_job)?;
+            job.stop_writes()?;
             let requested = Some((restore, &target));
             Box::pin(replace(job, requested, cluster.clone(), (staged, &schema))).await?;
             notes.extend(
@@ -199,9 +201,10 @@ pub(super) fn lagging_notes(cluster: &ClusterState) -> impl Iterator<Item = Stri
 async fn set_defaults(job: &Job, id: ClusterId, definitions: &Definitions) -> Result<Vec<String>> {
     let mut notes = Vec::new();
     let cluster = Some(id);
+    let is_admin = is_admin(&*job.user()?);
     for (name, value) in &definitions.settings {
         job.check_client()?;
-        match (job.check_default)(name, value) {
+        match (job.check_default)(name, value, is_admin) {
             Ok(change) => {
                 let sessions = DefaultScope {
                     cluster,

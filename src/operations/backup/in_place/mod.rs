@@ -101,6 +101,7 @@ impl Request<'_> {
         require(approval, found)?;
 
         // Only now is it certain which rows the restore overwrites.
+        job.stop_writes()?;
         transaction.lock_tables().await?;
         let now = cluster.log.node.clock.now();
         require(approval, unsaved_writes(&cluster, approval)?)?;

@@ -37,6 +37,8 @@ pub(crate) struct Permission<'a> {
     pub(crate) is_archived: bool,
     /// Whether the restored state comes from an archive, which only the holders of its key can write.
     pub(crate) is_authentic: bool,
+    /// The names that the owner has accepted earlier in this command.
+    pub(crate) agreed: &'a [String],
 }
 
 impl Permission<'_> {
@@ -85,15 +87,21 @@ impl Permission<'_> {
         }
     }
 
-    /// Asks for the consent that the flags lack, and takes the backup.
+    /// Asks for the consent that the flags lack.
+    pub(super) fn ask(self, existing: &ExistingDatabase, findings: &[Finding]) -> Result<()> {
+        let subject = format!("the restore of {}", existing.name);
+        consent::require(&mut self.consent(), findings.to_vec(), &subject)
+    }
+
+    /// Asks for consent, stops the writes, and takes the backup.
     pub(super) async fn obtain(
         self,
-        node: &BackupClient,
+        (node, job): (&BackupClient, Uuid),
         existing: &ExistingDatabase,
         findings: &[Finding],
     ) -> Result<Approval> {
-        let subject = format!("the restore of {}", existing.name);
-        consent::require(&mut self.consent(), findings.to_vec(), &subject)?;
+        self.ask(existing, findings)?;
+        node.stop_writes(job).await;
         let mut saved = None;
         if let Some(address) = self.store() {
             let run = BackupRun {
@@ -102,7 +110,11 @@ impl Permission<'_> {
                 keep: None,
             };
             let store = shelf::open(address, self.s3, &node.runtime)?;
-            saved = Some(run.write_to(&store).await?.index);
+            let written = tokio::select! {
+                written = run.write_to(&store) => written?,
+                error = node.keep_alive(job) => return Err(error),
+            };
+            saved = Some(written.index);
         }
         // The flags may also accept what the leader only finds once the writers wait.
         let mut accepted = self.flags.accept.clone();
@@ -121,7 +133,7 @@ impl Permission<'_> {
     }
 
     fn consent(self) -> Consent {
-        let mut consent = Consent::new(self.flags.accept.clone());
+        let mut consent = Consent::new([&self.flags.accept[..], self.agreed].concat());
         if self.is_authentic {
             consent.accept(RUNS_CODE);
         }
