@@ -15,6 +15,7 @@ use pyql_types::id::{ObjectId, UserId};
 use pyql_types::name::joined;
 use serde::{Deserialize, Serialize};
 
+use super::own_indexes::OwnIndex;
 use super::pieces::Pieces;
 use crate::ddl::creation::describe;
 use crate::ddl::parts::{self, Part};
@@ -61,6 +62,9 @@ struct Stored {
     /// The parts that an unfinished copy has dropped, or has not created yet.
     #[serde(default)]
     due: BTreeSet<Part>,
+    /// The owner's indexes that wait for a new table. Only an unfinished copy stores any.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    own_indexes: Vec<OwnIndex>,
 }
 
 /// What the server and its owner permit.
@@ -191,6 +195,10 @@ impl Account {
 
     pub(super) fn is_due(&self, part: Part) -> bool {
         self.due.contains(&part)
+    }
+
+    pub(super) fn own_indexes(&mut self) -> &mut Vec<OwnIndex> {
+        &mut self.stored.own_indexes
     }
 
     pub(super) fn pending(&self) -> impl Iterator<Item = (Part, &str)> {

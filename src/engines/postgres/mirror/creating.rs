@@ -39,7 +39,7 @@ impl Editor<'_> {
             // It stays if the owner's objects need it.
             let _ = self.attempt(&sql, schema).await?;
         }
-        Ok(())
+        self.restore_own_indexes(schema).await
     }
 
     /// Creates the due types, functions and collations that a new column may need. `last` is the schema at

@@ -46,6 +46,9 @@ impl Editor<'_> {
             }
             // The partitions would go with their parent.
             if let Part::Table(id) = part {
+                if let Some(table) = schema.table(id) {
+                    self.save_own_indexes(table).await?;
+                }
                 self.detach_partitions(id, schema).await?;
             }
             let sql = self.removal(part, schema);

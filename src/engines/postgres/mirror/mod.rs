@@ -21,6 +21,7 @@ mod generated;
 mod imported;
 mod inheritance;
 mod keys;
+mod own_indexes;
 mod own_tables;
 mod pieces;
 mod rebuild;

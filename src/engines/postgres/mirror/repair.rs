@@ -207,6 +207,7 @@ impl Editor<'_> {
                      and add the table again. Its subscribers must then copy it anew"
                 )));
             }
+            self.save_own_indexes(had).await?;
             self.detach_partitions(id, old).await?;
             self.strip(had, old).await?;
             tracing::warn!(
