@@ -1,6 +1,7 @@
 //! `pyql backup` and `pyql restore`. `sql/objects` tries them with all kinds of objects
 //! and engines.
 
+mod additions;
 pub(crate) mod archive;
 mod clocks;
 mod clones;

@@ -70,6 +70,9 @@ pub trait Mirror: Send {
         planner: Planner,
     ) -> Result<()>;
 
+    /// Has [`Mirror::finish`] refresh a materialized view, since the repaired source has missed that.
+    async fn refresh_at_finish(&mut self, view: TableId) -> Result<()>;
+
     /// Replaces the objects of the schema `old`, if that is known, by empty tables for a copy. From here
     /// to [`Mirror::finish`], the engine may commit what it has as an [`unfinished_copy`], and begin again.
     async fn begin_copy(&mut self, old: Option<&Schema>, new: &Arc<Schema>) -> Result<()>;

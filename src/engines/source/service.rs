@@ -32,7 +32,7 @@ use crate::in_place::{self, InPlace, Overwritable};
 use crate::locks;
 use crate::ownership;
 use crate::refill::SavedSchema;
-use crate::restore::Restore;
+use crate::restore::{Restore, absence};
 use crate::shard_tables;
 use crate::snapshot::Snapshot;
 use crate::state::{self, Claim, claim_of, entry};
@@ -581,10 +581,16 @@ async fn restore_losses(
     connection: &mut dyn Connection,
     [before, after]: &[Arc<Schema>; 2],
 ) -> Result<SourceAnswer, SourceError> {
-    let found = connection.restore_losses(Restore { before, after }).await?;
-    found
-        .map(SourceAnswer::Findings)
-        .map_err(SourceError::Refused)
+    let restore = Restore { before, after };
+    let found = connection.restore_losses(restore).await?;
+    let mut found = found.map_err(SourceError::Refused)?;
+    if connection.syntax().engine != EngineKind::Postgres {
+        let views = restore.views_of_another_source();
+        let inventory = connection.inventory(&views).await?;
+        let missing = views.iter().filter(|view| inventory.mark(view).is_none());
+        found.extend(missing.map(|view| absence("view", &view.name)));
+    }
+    Ok(SourceAnswer::Findings(found))
 }
 
 async fn expect_claim(

@@ -8,7 +8,7 @@
 //! parses the values, and collects the rows in a file (`stage`), to which it may apply the
 //! kept log ([`history`]). Then one transaction replaces the contents of a data cluster
 //! (`load`). Replicas apply it like any other that creates and fills tables. A data cluster
-//! with a source keeps what is unchanged instead (`in_place`).
+//! with external replicas keeps what is unchanged instead (`in_place`).
 //!
 //! A `clone` takes the snapshot of a backup, and loads it like a restore.
 //!

@@ -91,7 +91,7 @@ pub(super) async fn load(
         RestoreTarget::New { .. } => None,
     };
     if let Some(cluster) = existing
-        && cluster.definition()?.schema.source.is_some()
+        && has_external_replicas(&*cluster.definition()?)
     {
         let request = in_place::Request {
             job,
@@ -113,12 +113,9 @@ pub(super) async fn load(
             job.stop_writes()?;
             let requested = Some((restore, &target));
             Box::pin(replace(job, requested, cluster.clone(), (staged, &schema))).await?;
-            notes.extend(
-                cluster
-                    .definition()
-                    .iter()
-                    .flat_map(|definition| replica_notes(definition)),
-            );
+            if let Ok(definition) = cluster.definition() {
+                notes.extend(lagging_notes(&definition));
+            }
         }
         RestoreTarget::New { name, .. } => {
             let contents = (staged, &schema);
@@ -168,18 +165,9 @@ async fn create(
     filled
 }
 
-/// Returns the notes for the owner of external replicas after a restore in place.
-fn replica_notes(cluster: &ClusterState) -> Vec<String> {
-    let mut notes = Vec::new();
-    if cluster
-        .replicas
-        .values()
-        .any(|replica| replica.location.is_remote())
-    {
-        notes.push("the tables in external replicas are new: privileges, indexes and views that you had added there must be created again".to_owned());
-    }
-    notes.extend(lagging_notes(cluster));
-    notes
+fn has_external_replicas(cluster: &ClusterState) -> bool {
+    let mut replicas = cluster.replicas.values();
+    cluster.schema.source.is_some() || replicas.any(|replica| replica.location.is_remote())
 }
 
 /// Returns a note for each replica that gets a restore later.

@@ -11,7 +11,7 @@ use pyql_source::engine::Queries;
 use pyql_source::layout::Syntax;
 use pyql_source::mirror::as_tables;
 use pyql_source::state;
-use pyql_types::id::{ObjectId, UserId};
+use pyql_types::id::{ObjectId, TableId, UserId};
 use pyql_types::name::joined;
 use serde::{Deserialize, Serialize};
 
@@ -38,6 +38,8 @@ pub(crate) struct Account {
     retried: BTreeMap<Part, Retry>,
     /// The statements that drop schemas and extensions whose objects have not all gone yet.
     pub(super) leftovers: Vec<String>,
+    /// The materialized views of a source that has missed their refresh.
+    pub(super) stale_views: BTreeSet<TableId>,
     pub(super) server: Server,
     /// Whether the cluster's answers are those of a PostgreSQL server with its own collations.
     pub(super) follows_server: bool,
@@ -113,6 +115,7 @@ impl Account {
             pieces: None,
             retried: BTreeMap::new(),
             leftovers: Vec::new(),
+            stale_views: BTreeSet::new(),
             follows_server: false,
             is_released: false,
             held_back: BTreeSet::new(),

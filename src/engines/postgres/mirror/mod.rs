@@ -207,6 +207,16 @@ impl Mirror for SourceConnection {
         Ok(())
     }
 
+    async fn refresh_at_finish(&mut self, view: TableId) -> Result<()> {
+        let mut editor = Editor::open(self).await?;
+        // One that the repair creates gets its rows then.
+        if editor.account.has(Part::View(view)) {
+            editor.account.stale_views.insert(view);
+        }
+        editor.suspend();
+        Ok(())
+    }
+
     async fn begin_copy(&mut self, old: Option<&Schema>, new: &Arc<Schema>) -> Result<()> {
         let mut editor = Editor::open(self).await?;
         editor.begin_copy(old, new).await?;
@@ -241,6 +251,7 @@ impl Mirror for SourceConnection {
         editor.account.learn(schema);
         let tables = &editor.account.view(schema);
         editor.complete(tables).await?;
+        editor.refresh_stale_views(tables).await?;
         editor.account.store(editor.connection, tables).await
     }
 

@@ -114,6 +114,22 @@ impl Editor<'_> {
         self.create_tables(new).await
     }
 
+    /// Makes up for the refreshes that a source has missed. A view is younger than those that it uses.
+    pub(super) async fn refresh_stale_views(&mut self, schema: &Arc<Schema>) -> Result<()> {
+        let stale = std::mem::take(&mut self.account.stale_views);
+        for id in stale {
+            let Some(view) = schema.views.get(&id) else {
+                continue;
+            };
+            let change = &SchemaChange::PutView(Box::new(View::clone(view)));
+            if !self.translate(step(change, [schema, schema])).await? {
+                let object = describe(Part::View(id), schema);
+                tracing::warn!(object, "the repair cannot refresh a materialized view");
+            }
+        }
+        Ok(())
+    }
+
     /// Changes the default privileges that the server has, before they apply to what the repair creates.
     async fn follow_default_grants(&mut self, [old, new]: Schemas<'_>) -> Result<()> {
         for id in old.default_grants.keys() {

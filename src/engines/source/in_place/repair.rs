@@ -120,6 +120,7 @@ pub(super) async fn table(
     may_overwrite: bool,
     saver: &mut dyn RowSaver,
 ) -> Result<()> {
+    let is_view = tables.schema.views.contains_key(&table.id);
     let layout = tables.layout(table).await?;
     let width = table.visible().count();
     let connection = &mut *tables.connection;
@@ -144,8 +145,12 @@ pub(super) async fn table(
     }
 
     // The copies of rows without a key are pyql's own, so they are repaired without consent.
-    if let Some(buckets) = of_copies {
-        repair_copies(connection, table, copy, buckets).await?;
+    if let Some(buckets) = of_copies
+        && repair_copies(connection, table, copy, buckets).await?
+        && is_view
+        && let Some(mirror) = connection.mirror()
+    {
+        mirror.refresh_at_finish(table.id).await?;
     }
 
     // The source stores no rows for this table, so there is nothing to compare.
@@ -244,15 +249,16 @@ pub(super) async fn save_surplus(
 }
 
 /// Writes the [copies](keyless) of rows again in the buckets that differ. `buckets` has the sums of `copy`.
+/// Returns whether any differed.
 async fn repair_copies(
     connection: &mut dyn Connection,
     table: &Table,
     copy: &mut dyn CopyReader,
     mut buckets: Buckets,
-) -> Result<()> {
+) -> Result<bool> {
     keyless::scan_encoded(connection, table.id, &mut |row| buckets.add_own(&row)).await?;
     if buckets.differing() == 0 {
-        return Ok(());
+        return Ok(false);
     }
 
     // One statement is faster than removing most rows by their keys, and needs no memory for them.
@@ -280,7 +286,7 @@ async fn repair_copies(
             .collect();
         keyless::change(connection, &puts).await?;
     }
-    Ok(())
+    Ok(true)
 }
 
 /// Writes the differences of one table. Differences that exceed the [`budget`] cost more scans.

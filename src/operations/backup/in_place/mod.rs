@@ -1,6 +1,6 @@
-//! Restores a data cluster that has a source, and with it the source and all mirrors.
+//! Restores a data cluster that has external replicas, and with it the source and all mirrors.
 //!
-//! The source's tables are the user's own, and have more than pyql knows. So what is unchanged stays
+//! Their tables are in the user's own databases, and have more than pyql knows. So what is unchanged stays
 //! (`matching`), and only the objects (`steps`) and the rows (`rows`) that differ are written. That is
 //! one ordinary transaction: the source decides it first, it takes effect completely or not at all,
 //! and the archive goes on across it.
@@ -16,9 +16,9 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::EngineKind;
-use pyql_catalog::change::SchemaChange;
+use pyql_catalog::change::{Remark, SchemaChange};
 use pyql_catalog::consent::{Consent, Finding, flags_for};
-use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::schema::{CommentTarget, Schema, Table};
 use pyql_catalog::server_objects::ServerObjects;
 use pyql_catalog::source::Source;
 use pyql_engine::source::message::{SourceAnswer, SourceError, SourceRequest};
@@ -26,7 +26,7 @@ use pyql_replication::cluster::DataCluster;
 use pyql_replication::originals;
 use pyql_replication::replica::ReplicaHandle;
 use pyql_sqlite::violations::Violation;
-use pyql_types::id::TableId;
+use pyql_types::id::{ObjectId, TableId};
 
 use self::matching::Matching;
 use self::rows::{Comparison, Gain};
@@ -35,13 +35,13 @@ use super::job::Job;
 use super::load::{StagedRestore, declared_locale, growth, lagging_notes, sequence_values};
 use super::message::{Approval, Restore};
 use super::privileges::RestoreTarget;
-use super::transaction::{Content, RestoreTransaction, changed_meanwhile};
+use super::transaction::{Content, RestoreTransaction};
 use super::violations;
 
 /// What to do about a restore that the source cannot follow.
 const COPY_HINT: &str = "Restore under another name, and copy what you need from there.";
 
-/// A restore into a data cluster with a source.
+/// A restore into a data cluster with external replicas.
 pub(super) struct Request<'a> {
     pub(super) job: &'a Job,
     pub(super) restore: (&'a Restore, &'a RestoreTarget),
@@ -69,8 +69,11 @@ impl Request<'_> {
         let job = self.job;
         let transaction = RestoreTransaction::begin(job, &cluster).await?;
         let old = transaction.old.clone();
-        let (source, handle) = serving_source(&cluster, &old)?;
-        let engine = handle.endpoint.engine();
+        let source = serving_source(&cluster, &old)?;
+        // Mirrors follow all changes, as a PostgreSQL source does.
+        let engine = source
+            .as_ref()
+            .map_or(EngineKind::Postgres, |(_, handle)| handle.endpoint.engine());
         job.begin("comparing", "");
         let mut notes = self.relax(&cluster, &old, &mut wanted)?;
         notes.extend(keep_extension_versions(&old, &mut wanted));
@@ -85,11 +88,15 @@ impl Request<'_> {
             Ok((matching, steps))
         });
         let (matching, mut steps) = planned.await?;
-        let mut found =
-            Box::pin(prepare(&cluster, &matching, &mut steps, (&source, &handle))).await?;
+        let mut found = match &source {
+            Some((source, handle)) => {
+                Box::pin(prepare(&cluster, &matching, &mut steps, (source, handle))).await?
+            }
+            None => prepare_mirrors(&cluster, &old, &mut steps).await?,
+        };
         let growth = growth(job, &cluster, self.staged).await?;
         notes.extend(findings::notes(&matching, &job.services.catalog()));
-        let inexact = inexact_storage(&cluster, &matching);
+        let inexact = inexact_tables(&cluster, &matching);
         let Some(approval) = self.approval else {
             if !inexact.is_empty() {
                 let comparison = Comparison::open(self, &cluster, &matching).await?;
@@ -125,7 +132,7 @@ impl Request<'_> {
         job.update(|progress| progress.replaced_at = Some(now));
         tracing::info!(
             database = cluster.log.database(),
-            "restored in place, with the source"
+            "restored in place, with the external replicas"
         );
         originals::save(&cluster, originals::BRIEF_WAIT).await;
         notes.extend(lagging_notes(&*cluster.definition()?));
@@ -139,6 +146,9 @@ impl Request<'_> {
         old: &Schema,
         wanted: &mut Schema,
     ) -> Result<Vec<String>> {
+        if old.source.is_none() {
+            return Ok(violations::relax(wanted, &self.staged.violations));
+        }
         let definition = cluster.definition()?;
         let mut replicas = definition.replicas.values();
         // These have no side tables, and compute the keys of an index in their own way.
@@ -218,10 +228,10 @@ fn unsaved_writes(cluster: &DataCluster, approval: &Approval) -> Result<Vec<Find
     Ok(vec![Finding::new("unsaved-writes", "", text.to_owned())])
 }
 
-/// For each table, what a SQLite source could not get back exactly if the restore writes that much.
+/// For each table, what a source could not get back exactly if the restore writes that much.
 type Inexact = BTreeMap<TableId, Vec<(Gain, Finding)>>;
 
-fn inexact_storage(cluster: &DataCluster, matching: &Matching) -> Inexact {
+fn inexact_tables(cluster: &DataCluster, matching: &Matching) -> Inexact {
     let Matching { old, wanted, .. } = matching;
     let is_in_file = |table: &Table| {
         let engine = if old.is_shared() {
@@ -237,6 +247,7 @@ fn inexact_storage(cluster: &DataCluster, matching: &Matching) -> Inexact {
     tables
         .map(|table| (table.id, findings::inexact_storage(matching, table)))
         .filter(|(_, found)| !found.is_empty())
+        .chain(findings::recomputed_views(matching))
         .collect()
 }
 
@@ -244,7 +255,13 @@ fn inexact_storage(cluster: &DataCluster, matching: &Matching) -> Inexact {
 async fn applying(comparison: &Comparison<'_>, inexact: Inexact) -> Result<Vec<Finding>> {
     let mut found = Vec::new();
     for (table, possible) in inexact {
-        let gain = comparison.gain(table).await?;
+        let mut gain = comparison.gain(table).await?;
+        if gain == Gain::Nothing
+            && possible.iter().any(|(least, _)| *least == Gain::Deletions)
+            && comparison.deletes(table).await?
+        {
+            gain = Gain::Deletions;
+        }
         found.extend(
             possible
                 .into_iter()
@@ -305,6 +322,25 @@ async fn prepare(
     Ok(found)
 }
 
+/// Like [`prepare`], without a source. Mirrors have only pyql's rows, so nothing needs consent.
+async fn prepare_mirrors(
+    cluster: &DataCluster,
+    old: &Arc<Schema>,
+    steps: &mut [Vec<SchemaChange>; 2],
+) -> Result<Vec<Finding>> {
+    let changes = steps.concat();
+    let names = cluster.replicas.names();
+    names.check_names(old, &[], &changes).await?;
+    if changes.is_empty() {
+        // The entry needs a change, and a remark on no object has no effect.
+        steps[0].push(SchemaChange::Comment {
+            on: CommentTarget::Relation(ObjectId(0)),
+            remark: Remark::Text(None),
+        });
+    }
+    Ok(Vec::new())
+}
+
 fn has_postgres_replica(cluster: &DataCluster) -> Result<bool> {
     let definition = cluster.definition()?;
     let mut replicas = definition.replicas.values();
@@ -319,8 +355,10 @@ fn is_in_sync(cluster: &DataCluster, source: &ReplicaHandle) -> bool {
 fn serving_source(
     cluster: &DataCluster,
     schema: &Schema,
-) -> Result<(Arc<Source>, Arc<ReplicaHandle>)> {
-    let source = schema.source.clone().ok_or_else(changed_meanwhile)?;
+) -> Result<Option<(Arc<Source>, Arc<ReplicaHandle>)>> {
+    let Some(source) = schema.source.clone() else {
+        return Ok(None);
+    };
     if schema.is_closed() || schema.arriving_source().is_some() {
         let message = format!(
             "cannot restore in place while the pyql database is {} with its source",
@@ -335,7 +373,7 @@ fn serving_source(
     }
     let handle = cluster.replicas.source_in(source.database);
     let handle = handle.ok_or_else(|| Error::unavailable("the source is not served yet"))?;
-    Ok((source, handle))
+    Ok(Some((source, handle)))
 }
 
 /// Fails unless the source can be asked to change its definitions.
