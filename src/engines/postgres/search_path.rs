@@ -34,7 +34,7 @@ pub(crate) enum Until {
 /// The statements that give a session pyql's path, on which the functions in checks, indexes and views may rely.
 ///
 /// Before PostgreSQL 15 everybody may create objects in `public`, and such functions name its objects without
-/// a schema. An open schema stays for them, unless an untrusted role has used the name of a built-in object
+/// a schema. An open schema stays for them, behind `pg_catalog`, unless an untrusted role has used the name of a built-in object
 /// there. Each write then looks for that role's objects with the names that the functions use.
 pub(crate) fn usual(until: Until) -> String {
     let is_local = matches!(until, Until::TransactionEnds);
@@ -63,7 +63,8 @@ pub(crate) fn usual(until: Until) -> String {
             OR EXISTS (SELECT FROM pg_proc p JOIN pg_proc built_in USING (proname)
                 WHERE p.pronamespace = shared.oid AND built_in.oid < 16384 AND NOT {by_function})
             OR EXISTS (SELECT FROM pg_operator o WHERE oprnamespace = shared.oid AND NOT {by_operator})
-            THEN schemas := array_remove(schemas, shared.nspname); END IF;
+            THEN schemas := array_remove(schemas, shared.nspname);
+            ELSE schemas := array_remove(schemas, 'pg_catalog'); END IF;
         END LOOP;
         PERFORM set_config('search_path', array_to_string(ARRAY(SELECT quote_ident(schema) FROM unnest(schemas) AS schema), ', '), {is_local});
         END $path$",
