@@ -23,9 +23,6 @@ const DETAILS: &str = "
     CREATE TABLE S.shifts (id int PRIMARY KEY, during S.hours);
 
     CREATE TABLE S.pair (a int, b int);
-    CREATE FUNCTION S.total(S.pair) RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT $1.a + $1.b';
-    CREATE TABLE S.sums (id int PRIMARY KEY, n int DEFAULT S.total('(1,2)'));
-
     CREATE STATISTICS S.together (ndistinct) ON a, b FROM S.pair;
     CREATE STATISTICS S.computed ON (a + b), b FROM S.pair;
     COMMENT ON STATISTICS S.together IS 'both';
@@ -37,6 +34,11 @@ const DETAILS: &str = "
     CREATE UNIQUE INDEX by_code ON S.events (code, day);
     ALTER TABLE S.first_events REPLICA IDENTITY USING INDEX first_events_code_day_idx, CLUSTER ON first_events_pkey;
     ALTER TABLE S.second_events REPLICA IDENTITY USING INDEX second_events_pkey";
+
+/// A server prints this literal with a cast, which an import refuses.
+const ROW_LITERAL: &str = "
+    CREATE FUNCTION total(created.pair) RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT $1.a + $1.b';
+    CREATE TABLE sums (id int PRIMARY KEY, n int DEFAULT total('(1,2)'))";
 
 fn details(schema: &str) -> String {
     DETAILS
@@ -82,6 +84,7 @@ async fn details_in_postgresql() -> Vec<String> {
     for schema in ["imported", "created"] {
         directly(&oracle, &details(schema)).await;
     }
+    directly(&oracle, ROW_LITERAL).await;
     let expected = dumped(&oracle, &["--schema-only"]);
 
     let mut proxy = Proxied::start(&source, &[&mirror]).await;
@@ -89,6 +92,7 @@ async fn details_in_postgresql() -> Vec<String> {
     for sql in details("created").split(";\n") {
         run(&client, sql).await;
     }
+    run(&client, ROW_LITERAL).await;
     for ty in ["int4", "created.pair"] {
         let grant = format!("GRANT USAGE ON TYPE {ty} TO clerk");
         refused(failure(&client, &grant).await, "0A000");
