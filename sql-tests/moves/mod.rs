@@ -36,6 +36,7 @@ mod other_users;
 mod overlap;
 mod ownership;
 mod partial_pushdown;
+mod permits;
 mod postgres;
 mod privileges;
 mod promotion;

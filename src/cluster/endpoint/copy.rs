@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::future::BoxFuture;
 use pyql_base::runtime::Runtime;
+use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::Schema;
 use pyql_engine::transfer::CopyReader;
 use pyql_macros::boxed_async;
@@ -95,6 +96,8 @@ pub struct CopySource {
     pub file: CopyFile,
     /// The term of the leader that wants it installed. It is checked again during the work.
     pub term: Option<Term>,
+    /// What the copy may overwrite in the database of an external replica.
+    pub permit: Option<Permit>,
 }
 
 impl CopySource {
@@ -111,6 +114,7 @@ impl CopySource {
         CopySource {
             schema: self.schema.clone(),
             file: CopyFile::borrowed(self.file.path().to_owned()),
+            permit: self.permit.clone(),
             ..*self
         }
     }

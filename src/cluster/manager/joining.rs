@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::Table;
 use pyql_catalog::{Agent, ClusterState, EngineKind, Replica, ReplicaLocation, SequenceValues};
 use pyql_endpoint::message::DatabaseDescription;
@@ -139,13 +140,16 @@ impl JoinManager {
         agent.place = Some(place_of(cluster, applicant, found));
         let is_imported = cluster.schema.is_source(found.database);
         if !is_imported {
-            if known_replica(cluster, found.database).is_none() && !applicant.replace {
+            let permit = applicant
+                .replace
+                .then(|| Permit::for_replace(found.database));
+            if known_replica(cluster, found.database).is_none() && permit.is_none() {
                 refuse_clash(cluster, found)?;
             }
             self.tell_where_to_write(applicant, found).await?;
             let told = self
                 .connect(applicant, found)?
-                .allow_replace(applicant.replace)
+                .record_permit(permit.as_ref())
                 .await;
             told.map_err(|fault| Error::unavailable(cannot_join(&agent, &fault).message()))?;
         }

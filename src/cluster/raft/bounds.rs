@@ -49,9 +49,10 @@ pub(super) fn check(command: &Command, bytes: usize) -> Result<()> {
             3 * LIST_BYTES_MAX
         }
         Command::Chunk(_) => MAX_CHUNK_BYTES,
-        Command::Batch(_) | Command::Schema(_) | Command::SaveDefinitions { .. } => {
-            MAX_COMMAND_BYTES
-        }
+        Command::Batch(_)
+        | Command::Schema(_)
+        | Command::SaveDefinitions { .. }
+        | Command::Permit { .. } => MAX_COMMAND_BYTES,
         Command::Found { .. } | Command::Assign(_) | Command::Recover { .. } => LIST_BYTES_MAX,
         Command::Fence { .. }
         | Command::Abandon(_)
@@ -64,6 +65,7 @@ pub(super) fn check(command: &Command, bytes: usize) -> Result<()> {
         | Command::Depart { .. }
         | Command::RemoveReplica { .. }
         | Command::SetEmbedded { .. }
+        | Command::EndPermit { .. }
         | Command::TruncateLog(_) => return check_record(bytes),
     };
     if bytes > limit {

@@ -8,6 +8,7 @@ use pyql_catalog::change::{SchemaChange, SchemaStep};
 use pyql_catalog::group::Format;
 use pyql_catalog::life::Departure;
 use pyql_catalog::original::SourceDefinitions;
+use pyql_catalog::permit::{Permit, Purpose};
 use pyql_catalog::placement::Assignment;
 use pyql_catalog::{ReplicaLocation, ReplicaState, SequenceValue, Settled, Soundness};
 use pyql_macros::Msgpack;
@@ -176,6 +177,22 @@ pub enum Command {
         /// Replaces all stored definitions.
         definitions: Arc<SourceDefinitions>,
     },
+    /// Records a permit until its operation is complete.
+    Permit {
+        /// Must be the data cluster of this log, or the command is refused.
+        cluster: ClusterId,
+        /// The command is refused with 55000 if the permit holds for no replica.
+        permit: Permit,
+    },
+    /// Ends the permit of an operation, if there is one.
+    EndPermit {
+        /// Must be the data cluster of this log, or the command is refused.
+        cluster: ClusterId,
+        /// The endpoint id of the permit's database.
+        endpoint: uuid::Uuid,
+        /// The operation that is complete, or has failed.
+        purpose: Purpose,
+    },
     /// Raises the truncation index. No replica needs this entry or earlier ones, so every node may
     /// delete them.
     TruncateLog(Index),
@@ -187,7 +204,9 @@ impl Command {
     pub fn format(&self) -> Format {
         match self {
             Command::Catalog(change) => change.command.format(),
-            Command::Depart { .. } => Format::V0_7,
+            Command::Depart { .. } | Command::Permit { .. } | Command::EndPermit { .. } => {
+                Format::V0_7
+            }
             _ => Format::OLDEST,
         }
     }

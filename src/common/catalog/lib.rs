@@ -43,6 +43,7 @@ pub mod operator;
 pub mod original;
 mod orphans;
 pub mod partition;
+pub mod permit;
 pub mod placement;
 pub mod privilege;
 pub mod properties;
@@ -361,6 +362,9 @@ pub struct ClusterState {
     /// The definitions of a source that several proxies share.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_definitions: Option<Arc<original::SourceDefinitions>>,
+    /// The permits of the operations that are not complete.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub permits: Vec<permit::Permit>,
 }
 
 /// The state before a schema change, from which it can be reverted.
@@ -562,6 +566,7 @@ impl ClusterState {
             epoch: None,
             promoted: None,
             source_definitions: None,
+            permits: Vec::new(),
         }
     }
 

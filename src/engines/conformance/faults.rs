@@ -104,6 +104,6 @@ pub async fn later_terms_fence_off_earlier_terms<R: TestServer>() {
     let released = returned.release(&values, ReleaseMode::Final).await;
     assert!(released.is_err_and(|error| error.to_string().contains("later leader")));
     let mut copy = TransferSource::open(pair.embedded.path()).unwrap();
-    let copied = returned.copy_in(&mut copy, &mut NoRowSaver).await;
+    let copied = returned.copy_in(&mut copy, None, &mut NoRowSaver).await;
     assert!(copied.is_err_and(|error| error.to_string().contains("later leader")));
 }

@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use futures::stream::{BoxStream, try_unfold};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::change::SchemaChange;
+use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::{EngineKind, SequenceValues};
 use pyql_engine::StorageError;
@@ -396,12 +397,14 @@ pub trait WriteConnection: Send {
     async fn commit(&mut self, commit: Commit<'_>) -> Result<Option<PendingCommit>>;
 
     /// Replaces the tables of the schema `old`, if that is known, and the position by those
-    /// of a copy. After a failure the database is as it was, or has no position. A source first gives
+    /// of a copy. After a failure the database is as it was, or has no position. Without a permit, it
+    /// touches only what pyql has created, or what the database's own record permits. A source first gives
     /// the rows that it loses to the `saver`.
     async fn replace(
         &mut self,
         old: Option<&Schema>,
         source: &mut dyn CopyReader,
+        permit: Option<&Permit>,
         saver: &mut dyn RowSaver,
     ) -> Result<()>;
 

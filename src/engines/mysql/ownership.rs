@@ -1,5 +1,6 @@
 //! Looks up names in a mirror or a source for the [ownership checks](pyql_engine::ownership).
 
+use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Result;
 use pyql_engine::ownership::{Conflict, Inventory, LABEL, Mark, ObjectName};
@@ -10,7 +11,7 @@ use super::column_types::Literal;
 use super::names::{OWN, is_table_name, table_name};
 use super::session::Session;
 
-/// The table that exists if the database has joined with the option `replace`.
+/// The [`PERMIT_RECORD`](pyql_engine::ownership::PERMIT_RECORD) of a mirror.
 pub(crate) const MAY_REPLACE: &str = "_pyql_may_replace";
 
 /// The server's error for a value that a variable cannot have.
@@ -52,8 +53,9 @@ pub(crate) async fn inventory(session: &mut Session, names: &[ObjectName]) -> Re
             inventory.marks.insert(name.clone(), mark);
         }
     }
-    inventory.may_replace =
+    let has_record =
         !inventory.marks.is_empty() && has_rows(session, &comment_query(MAY_REPLACE)).await?;
+    inventory.permit = Permit::from_record(has_record);
     Ok(inventory)
 }
 

@@ -11,7 +11,7 @@
 use std::collections::{HashMap, HashSet};
 
 use pyql_db_server::connection::Result;
-use pyql_engine::ownership::{Inventory, LABEL, ObjectName};
+use pyql_engine::ownership::{Conflict, Displaced, Inventory, LABEL, ObjectName};
 use pyql_types::name::{joined, quote};
 use serde::{Deserialize, Serialize};
 use tokio::sync::RwLockWriteGuard;
@@ -138,13 +138,13 @@ impl Switch {
         if !self.renamed().any(|table_move| {
             has(&table_move.to, &table_move.comment) && !has(&table_move.from, &table_move.comment)
         }) {
-            let found = self.check_ownership(session).await?;
+            let (found, in_the_way) = self.check_ownership(session).await?;
             for moved in &self.moves {
                 if !has(&moved.from, &moved.comment) {
                     moved.alter(session).await?;
                 }
             }
-            self.rename(session, &comments, &found).await?;
+            self.rename(session, &comments, &found, &in_the_way).await?;
         }
         SchemaRow::Switch.delete(session).await?;
         drop(exclusive);
@@ -153,7 +153,8 @@ impl Switch {
 
     /// Checks the names again, since a long copy or a crash may lie between the first check and the
     /// switch. After a conflict the switch stays pending, until the owner has renamed their table.
-    async fn check_ownership(&self, session: &mut Session) -> Result<Inventory> {
+    /// Returns what the names hold, and the tables that may be moved aside.
+    async fn check_ownership(&self, session: &mut Session) -> Result<(Inventory, Vec<Displaced>)> {
         let altered = self
             .moves
             .iter()
@@ -175,8 +176,8 @@ impl Switch {
         altered
             .iter()
             .try_for_each(|name| found.check_table(name))?;
-        found.check_copy(&dropped, &needed)?;
-        Ok(found)
+        let in_the_way = found.check_copy(&dropped, &needed)?;
+        Ok((found, in_the_way))
     }
 
     fn renamed(&self) -> impl Iterator<Item = &Move> {
@@ -214,6 +215,7 @@ impl Switch {
         session: &mut Session,
         existing: &HashMap<String, String>,
         found: &Inventory,
+        in_the_way: &[Displaced],
     ) -> Result<()> {
         // A table that is to be dropped first gets a spare name, so that one statement frees and
         // takes all names.
@@ -246,8 +248,10 @@ impl Switch {
         let mut last = Vec::new();
         for Move { from, to, .. } in self.renamed() {
             if identity(to).is_some_and(|identity| !leaving.contains(&identity)) {
-                tracing::info!(name = to, "moved out of the way of a replica's table");
-                pairs.push((to.clone(), name_conflicts::kept_name(to, &mut taken)));
+                let name = ObjectName::flat(to);
+                let object = in_the_way.iter().find(|object| *object.name() == name);
+                let object = object.ok_or(Conflict::Taken(name))?;
+                pairs.push(name_conflicts::renaming(object, &mut taken));
             }
             let mut from = from.clone();
             if wanted.contains(&folded(&from)) {

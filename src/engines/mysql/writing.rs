@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use pyql_base::runtime::Runtime;
 use pyql_catalog::change::SchemaChange;
+use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::{EngineKind, SequenceValues};
 use pyql_db_server::connection::{
@@ -376,6 +377,7 @@ impl WriteConnection for MysqlWriter {
         &mut self,
         old: Option<&Schema>,
         source: &mut dyn CopyReader,
+        _: Option<&Permit>,
         _: &mut dyn RowSaver,
     ) -> Result<()> {
         copy::replace(&mut self.session, old, source).await

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use pyql_catalog::EngineKind;
+use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::Table;
 use pyql_db_server::connection::Result;
 use pyql_engine::ownership::{Inventory, Mark, ObjectName, ReplicaKind};
@@ -160,7 +161,7 @@ pub(crate) async fn inventory(session: &mut Session, names: &[ObjectName]) -> Re
         inventory
             .marks
             .extend(name.map(|name| (name.clone(), mark)));
-        inventory.may_replace = row.field(4)?;
+        inventory.permit = Permit::from_record(row.field(4)?);
     }
     Ok(inventory)
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::SequenceValues;
 use pyql_catalog::adoption::Share;
+use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::{QueryConnection, Result, WriteConnection, unless_damaged};
 use pyql_engine::StorageError;
@@ -62,12 +63,14 @@ pub trait Mirror: Send {
     async fn end_changes(&mut self, schema: &Arc<Schema>) -> Result<()>;
 
     /// Gives a source the definitions of the schema `new`, for a repair of its rows. It has those of
-    /// `old`, except that the `damaged` tables have other columns.
+    /// `old`, except that the `damaged` tables have other columns. An adopted table that cannot be
+    /// altered is moved aside, if the permit covers it.
     async fn begin_repair(
         &mut self,
         schemas: [&Arc<Schema>; 2],
         damaged: &[TableId],
         planner: Planner,
+        permit: Option<&Permit>,
     ) -> Result<()>;
 
     /// Has [`Mirror::finish`] refresh a materialized view, since the repaired source has missed that.
@@ -75,7 +78,12 @@ pub trait Mirror: Send {
 
     /// Replaces the objects of the schema `old`, if that is known, by empty tables for a copy. From here
     /// to [`Mirror::finish`], the engine may commit what it has as an [`unfinished_copy`], and begin again.
-    async fn begin_copy(&mut self, old: Option<&Schema>, new: &Arc<Schema>) -> Result<()>;
+    async fn begin_copy(
+        &mut self,
+        old: Option<&Schema>,
+        new: &Arc<Schema>,
+        permit: Option<&Permit>,
+    ) -> Result<()>;
 
     /// Lets the engine commit a piece of a copy, between the rows of two tables.
     async fn end_step_of_copy(&mut self) -> Result<()>;

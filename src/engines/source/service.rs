@@ -11,7 +11,7 @@ use pyql_catalog::server_objects::ExtensionTrial;
 use pyql_catalog::{EngineKind, SequenceValues};
 use pyql_db_server::connection::Server;
 use pyql_engine::StorageError;
-use pyql_engine::ownership::{Inventory, ObjectName};
+use pyql_engine::ownership::{Inventory, ObjectName, PERMIT_RECORD};
 use pyql_engine::position::LogPosition;
 use pyql_engine::source::maintenance::Maintenance;
 use pyql_engine::source::message::{
@@ -28,7 +28,7 @@ use crate::capture;
 use crate::drift;
 use crate::engine::{Connection, Engine, TRUST};
 use crate::import::Examination;
-use crate::in_place::{self, InPlace, Overwritable};
+use crate::in_place::{self, InPlace};
 use crate::locks;
 use crate::ownership;
 use crate::refill::SavedSchema;
@@ -66,7 +66,6 @@ pub struct SourceService {
     stream: Mutex<Option<Stream>>,
     /// Held during the steps that change the source.
     switching: Mutex<()>,
-    may_repair: Arc<parking_lot::Mutex<Overwritable>>,
     asked: parking_lot::Mutex<Instant>,
     /// Whether the database had a claim at the last look.
     is_claimed: AtomicBool,
@@ -95,7 +94,6 @@ impl SourceService {
             view_snapshot: Mutex::default(),
             stream: Mutex::default(),
             switching: Mutex::default(),
-            may_repair: Arc::default(),
             asked: parking_lot::Mutex::new(runtime.now()),
             is_claimed: AtomicBool::new(false),
             leaves_no_trace: AtomicBool::new(false),
@@ -136,11 +134,11 @@ impl SourceService {
         Ok(found)
     }
 
-    /// Whether a mirror may move its owner's objects aside.
-    pub async fn may_replace(&self) -> Result<bool, StorageError> {
+    /// Whether a mirror has the record of the permit of `--replace`.
+    pub async fn has_permit_record(&self) -> Result<bool, StorageError> {
         let mut connection = self.engine.connect(&self.runtime).await?;
         let shard = connection.syntax().shard;
-        state::exists(&mut *connection, shard, "may_replace").await
+        state::exists(&mut *connection, shard, PERMIT_RECORD).await
     }
 
     /// The source's tables as a replica.
@@ -148,7 +146,6 @@ impl SourceService {
         Arc::new(InPlace::new(
             self.engine.clone(),
             self.database,
-            self.may_repair.clone(),
             self.planner,
         ))
     }
@@ -202,8 +199,8 @@ impl SourceService {
             SourceRequest::Inventory(names) => {
                 Ok(SourceAnswer::Inventory(self.inventory(&names).await?))
             }
-            SourceRequest::AllowReplace(is_allowed) => {
-                self.allow_replace(is_allowed).await?;
+            SourceRequest::RecordPermit(is_issued) => {
+                self.record_permit(is_issued).await?;
                 Ok(SourceAnswer::Done)
             }
             SourceRequest::ListReplicas(replicas) => {
@@ -213,11 +210,12 @@ impl SourceService {
                 Ok(SourceAnswer::Done)
             }
             SourceRequest::CheckRepair(schema) => self.check_repair(cluster, &schema).await,
-            // It checks no claim, so that the copy itself reports a source that was emptied.
-            SourceRequest::ForbidRepair => {
-                *self.may_repair.lock() = Overwritable::Nothing;
-                Ok(SourceAnswer::Done)
+            SourceRequest::AllowRepair | SourceRequest::AllowRefill(_) => {
+                Err(SourceError::Refused(
+                    "the source can be repaired once all nodes are upgraded".to_owned(),
+                ))
             }
+            SourceRequest::ForbidRepair => Ok(SourceAnswer::Done),
             request => {
                 let mut connection = self.connection().await?;
                 let answer = self.answer_in(&mut *connection, cluster, request).await?;
@@ -309,25 +307,13 @@ impl SourceService {
         Ok(inventory)
     }
 
-    /// Records whether a mirror may move its owner's objects aside. A source never does.
-    async fn allow_replace(&self, is_allowed: bool) -> Result<(), StorageError> {
+    /// See [`SourceRequest::RecordPermit`]. A source never moves an object aside.
+    async fn record_permit(&self, is_issued: bool) -> Result<(), StorageError> {
         let mut connection = self.engine.connect(&self.runtime).await?;
         if claim_of(&mut *connection).await?.is_some() {
             return Ok(());
         }
-        ownership::allow_replace(&mut *connection, is_allowed).await
-    }
-
-    /// Lets the next copy overwrite tables.
-    async fn allow(
-        &self,
-        connection: &mut dyn Connection,
-        cluster: ClusterId,
-        tables: Overwritable,
-    ) -> Result<SourceAnswer, SourceError> {
-        expect_claim(connection, cluster).await?;
-        *self.may_repair.lock() = tables;
-        Ok(SourceAnswer::Done)
+        ownership::record_permit(&mut *connection, is_issued).await
     }
 
     async fn answer_in(
@@ -346,13 +332,6 @@ impl SourceService {
                 self.take_claim(connection, cluster, &write_to).await?;
                 self.switch(connection).enlist().await?;
                 SourceAnswer::Done
-            }
-            SourceRequest::AllowRepair => {
-                self.allow(connection, cluster, Overwritable::All).await?
-            }
-            SourceRequest::AllowRefill(tables) => {
-                let tables = Overwritable::Only(tables);
-                self.allow(connection, cluster, tables).await?
             }
             SourceRequest::CheckDrift => match drift::find(connection).await? {
                 Some(change) => return Err(SourceError::Refused(change)),
@@ -385,9 +364,6 @@ impl SourceService {
             SourceRequest::Switch(number, step) => {
                 let _alone = self.switching.lock().await;
                 expect_claim(connection, cluster).await?;
-                if matches!(step, SwitchStep::OpenFence | SwitchStep::Adopt { .. }) {
-                    *self.may_repair.lock() = Overwritable::Nothing;
-                }
                 if matches!(step, SwitchStep::UnfenceArriving(_)) {
                     // The snapshot of an interrupted import would keep its locks on the tables.
                     *self.snapshot.lock().await = None;

@@ -244,6 +244,8 @@ impl Migration {
         }
         let handle = self.handle()?;
         let schema = self.site.schema()?;
+        let permits = self.site.cluster.replicas.permits();
+        permits.check_upgraded(&handle).await?;
         let last_saved = || handle.endpoint.saved_rows().last().map(|row| row.noticed);
         let saved_before = last_saved();
         let mut notes = self.prepare_refill(true).await?.unwrap_or_default();
@@ -273,20 +275,10 @@ impl Migration {
                 notes.push(MISSED_CHANGES.to_owned());
             }
         }
-        handle.update(|status| status.may_overwrite = true);
-        let requested = self
-            .site
-            .cluster
-            .replicas
-            .in_sync_set()
-            .request_repair(handle.id, true)
-            .await;
-        requested.inspect_err(|_| handle.update(|status| status.may_overwrite = false))?;
+        permits.order_repair(&handle).await?;
         let is_in_sync = self.await_sync().await?;
         let source = self.site.source()?;
         if self.replica_state(&source)? == Some(ReplicaState::Quarantined) {
-            // A comparison may have quarantined the source before any copy began.
-            handle.update(|status| status.may_overwrite = false);
             return Err(Failure::refused(
                 "the repair has failed, and the source is still quarantined; `pyql move` shows the reason",
             ));

@@ -440,6 +440,7 @@ impl CopyEndpoint for Embedded {
                 schema,
                 file,
                 term: None,
+                permit: None,
             })
         });
         copied.await.map_err(failed)

@@ -27,6 +27,7 @@ use counted::CountedRows;
 use futures::future::BoxFuture;
 use pyql_base::runtime::{Instant, Runtime, TaskSet};
 use pyql_catalog::SequenceValues;
+use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Server;
 use pyql_db_server::pool::ReaderPool;
@@ -573,6 +574,7 @@ impl CopyEndpoint for ServerEndpoint {
             schema: snapshot.schema.clone(),
             file,
             term: None,
+            permit: None,
         })
     }
 
@@ -586,7 +588,7 @@ impl CopyEndpoint for ServerEndpoint {
             return Err(Fault::Failed("the copy is not what it says".to_owned()));
         }
         let rows = TransferSource::open(source.file.path()).map_err(failed)?;
-        self.stream_in(Box::new(rows), source.term, copy_progress)
+        self.stream_in(Box::new(rows), source.permit, source.term, copy_progress)
             .await
     }
 
@@ -738,6 +740,7 @@ impl LocalEndpoint for ServerEndpoint {
     async fn stream_in(
         &self,
         mut reader: Box<dyn CopyReader>,
+        permit: Option<Permit>,
         term: Option<Term>,
         copy_progress: Arc<CopyProgress>,
     ) -> Result<ReplicaPosition, Fault> {
@@ -752,7 +755,7 @@ impl LocalEndpoint for ServerEndpoint {
             }
             let mut rows = CountedRows::new(&mut *reader, &copy_progress);
             writer
-                .copy_in(&mut rows, &mut saved)
+                .copy_in(&mut rows, permit.as_ref(), &mut saved)
                 .await
                 .map_err(failed)?;
             writer.set_cluster(self.cluster).await.map_err(failed)

@@ -7,6 +7,7 @@
 
 mod catalog;
 mod idempotency;
+mod permits;
 mod prepared;
 mod recent;
 mod replicas;

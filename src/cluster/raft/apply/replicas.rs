@@ -78,8 +78,9 @@ impl CommandMachine {
                 cluster,
                 definitions,
             } => self.save_definitions(*cluster, definitions)?,
-            _ => return Err(Error::internal("the command changes no replica")),
+            _ => self.change_permits(command)?,
         }
+        self.end_outdated_permits(command);
         self.note_definition(index);
         Ok(())
     }

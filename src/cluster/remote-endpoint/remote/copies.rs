@@ -91,6 +91,7 @@ impl RemoteCopies {
             schema,
             file,
             term: None,
+            permit: None,
         })
     }
 
@@ -101,10 +102,14 @@ impl RemoteCopies {
     ) -> Result<ReplicaPosition, Fault> {
         let sent = self.send(&source).await;
         *self.sent.lock() = None;
+        let head = CopyHead {
+            permit: source.permit.clone(),
+            ..sent?
+        };
         drop(source);
         match self
             .calls
-            .ask(EndpointRequest::CopyIn(sent?), copy_progress)
+            .ask(EndpointRequest::CopyIn(head), copy_progress)
             .await?
         {
             EndpointAnswer::Position(position) => Ok(position),
@@ -142,6 +147,7 @@ impl RemoteCopies {
             checksum: source.checksum,
             schema: source.schema.clone(),
             length: offset,
+            permit: None,
         };
         *self.sent.lock() = Some((source.file.path().to_owned(), head.clone()));
         Ok(head)

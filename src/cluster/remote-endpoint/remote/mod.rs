@@ -19,6 +19,7 @@ use pyql_base::error::Result;
 use pyql_base::limits::NodeLimits;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::group::Format;
+use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{Agent, EngineKind, SequenceValues};
 use pyql_endpoint::message::{
@@ -189,11 +190,11 @@ impl Remote {
             .is_ok()
     }
 
-    /// Records whether a mirror may move its owner's objects aside.
+    /// Records the permit of `--replace` in a mirror, or ends an earlier one.
     #[boxed_async]
-    pub async fn allow_replace(&self, is_allowed: bool) -> Result<(), Fault> {
+    pub async fn record_permit(&self, permit: Option<&Permit>) -> Result<(), Fault> {
         let told = self
-            .ask_source(SourceRequest::AllowReplace(is_allowed))
+            .ask_source(SourceRequest::RecordPermit(permit.is_some()))
             .await;
         told.map(drop)
             .map_err(|setback| Fault::Failed(setback.reason().to_owned()))

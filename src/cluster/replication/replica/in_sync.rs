@@ -21,7 +21,7 @@ const DIVERGENCES_MAX: usize = 3;
 
 /// The maximum time for comparing the replicas before one of them is replaced
 /// by a new copy.
-const COMPARE_MAX: Duration = Duration::from_secs(20);
+pub(super) const COMPARE_MAX: Duration = Duration::from_secs(20);
 
 /// Changes which replicas are in sync, by commands in the log.
 #[derive(Clone, Copy)]
@@ -242,7 +242,7 @@ impl InSyncSet<'_> {
         if state.is_departing() {
             return Err(Refusal::Outdated(state).error(replica));
         }
-        if state == ReplicaState::Followed || copy && replicas.is_protected(&handle) {
+        if state == ReplicaState::Followed || copy && replicas.is_source(replica) {
             let error = Error::new(
                 SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
                 "the replica is the database's source",
@@ -274,7 +274,11 @@ impl InSyncSet<'_> {
         Ok(())
     }
 
-    async fn lift_quarantine(self, handle: &ReplicaHandle, reason: String) -> Result<()> {
+    pub(super) async fn lift_quarantine(
+        self,
+        handle: &ReplicaHandle,
+        reason: String,
+    ) -> Result<()> {
         let replicas = self.replicas;
         // The log may have grown past the replica's index since it was found to be ahead.
         if let Some(Soundness::Ahead(_)) = replicas.replica(handle.id).map(|own| own.soundness) {

@@ -34,6 +34,7 @@ pub mod lease;
 mod names;
 mod outcome;
 pub(crate) mod overlap;
+mod permits;
 mod position;
 mod progress;
 mod readers;
@@ -84,6 +85,7 @@ pub use in_sync::InSyncSet;
 use lease::LeadershipProof;
 pub use names::NameCheck;
 pub use outcome::{OutcomeLookup, StoredOutcome, TransactionEffect};
+pub use permits::Permits;
 pub use progress::{RepairPace, RepairPhase, RepairProgress};
 pub use readers::Readers;
 use results::Reporter;
@@ -552,11 +554,6 @@ impl Replicas {
             let found = cluster.replicas.get(&replica);
             found.is_some_and(|replica| cluster.schema.is_source(replica.endpoint))
         })
-    }
-
-    /// Whether a replica must not be copied over.
-    fn is_protected(&self, handle: &ReplicaHandle) -> bool {
-        self.is_source(handle.id) && !handle.status().may_overwrite
     }
 
     /// The applied index and the running checksum of a replica that has all writes.

@@ -11,10 +11,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use pyql_base::runtime::Scaled;
-use pyql_catalog::schema::Schema;
 use pyql_catalog::{EngineKind, Replica, ReplicaState};
 use pyql_endpoint::{CopySource, CopyStream, Fault, ReplicaPosition};
-use pyql_engine::source::message::SourceRequest;
 use pyql_types::id::Index;
 
 use super::deliver::Sender;
@@ -71,16 +69,16 @@ impl Repair<'_> {
     /// once.
     pub(super) async fn step(self, replica: &Replica) -> bool {
         self.replicas.in_sync_set().log_doubt(replica.id).await;
-        let may_overwrite = self.handle.status().may_overwrite;
+        let has_permit = self.has_permit();
         let step = match replica.state {
-            ReplicaState::CatchingUp if !may_overwrite => self.catch_up(replica).await,
+            ReplicaState::CatchingUp if !has_permit => self.catch_up(replica).await,
             _ => self.start_repair().await,
         };
         let fault = match step {
             Ok(more) => return more,
             Err(fault) => fault,
         };
-        let is_up_to_owner = self.end_failed_repair(&fault, may_overwrite);
+        let is_up_to_owner = self.end_failed_repair(&fault, has_permit).await;
         if is_up_to_owner {
             self.await_owner(&fault.to_string()).await;
         } else {
@@ -143,8 +141,8 @@ impl Repair<'_> {
             self.position_to_replay().await?
         } else {
             let position = self.position_after_any_copy().await?;
-            // The permission also ends if there was nothing to copy from.
-            handle.update(|status| status.may_overwrite = false);
+            // The permit also ends if there was nothing to copy from.
+            self.end_permit().await?;
             position
         };
         // Reports from before the repair must not count against the repaired replica.
@@ -193,7 +191,7 @@ impl Repair<'_> {
         let status = self.handle.status();
         let is_alone = self.sender.positions().others_are_lost();
         let must_copy = status.rows.must_copy()
-            || status.may_overwrite
+            || self.has_permit()
             || position.is_damaged && self.replicas.readers().has_intact();
         let trusted = !must_copy || !status.rows.has_foreign_entries() && is_alone;
         let lacks_much = || {
@@ -213,6 +211,7 @@ impl Repair<'_> {
         let Self {
             replicas, handle, ..
         } = self;
+        self.expect_upgraded_agent()?;
         replicas.in_sync_set().log_doubt(handle.id).await;
         let definition = replicas.definition();
         let in_sync = definition.iter().flat_map(|cluster| cluster.in_sync());
@@ -259,7 +258,6 @@ impl Repair<'_> {
                 .set_rebuilt(handle.endpoint.agent().is_none() && is_file);
             status.rows.note_copied(row_check);
             status.repairs.end_copy();
-            status.may_overwrite = false;
         });
         let replica = replicas.replica(handle.id);
         if replica.is_some_and(|replica| replica.location.is_remote()) {
@@ -274,13 +272,13 @@ impl Repair<'_> {
         stood: Index,
     ) -> Result<(ReplicaPosition, RowCheck), Fault> {
         let told = self.begin_phase(RepairPhase::Copying, 0);
-        let chunks = source.endpoint.copy_out(told.clone()).await?;
+        let mut chunks = source.endpoint.copy_out(told.clone()).await?;
         self.check_origin(source, stood, chunks.index).await?;
         if let Some(written) = self.excused_keys(chunks.index, &chunks.schema).await {
             let endpoint = &self.handle.endpoint;
             self.report_saved(endpoint.save_differences(&chunks, written).await);
         }
-        self.send_permission(chunks.index, &chunks.schema).await?;
+        chunks.permit = self.permit_for_copy(chunks.index, &chunks.schema).await?;
         let (_, rows) = told.get();
         self.handle
             .update(|status| status.repairs.note_copied_rows(rows));
@@ -363,12 +361,12 @@ impl Repair<'_> {
             self.report_saved(saved);
             agent.reload_saved_rows().await?;
         }
-        self.send_permission(index, &definition.schema).await?;
+        let permit = self.permit_for_copy(index, &definition.schema).await?;
 
         handle.update(|status| status.repairs.note_copied_rows(total));
         let loaded = self.begin_phase(RepairPhase::Loading, total);
         let loading = runtime.spawn_long("load a copy", async move {
-            to.stream_in(rows, term, loaded).await
+            to.stream_in(rows, permit, term, loaded).await
         });
         loading.await.map_err(|error| ended(&error))?.map(Some)
     }
@@ -451,7 +449,7 @@ impl Repair<'_> {
         // Since the last delivery, a skip may have been logged, a source's direct changes accepted,
         // or a copy requested. The lock makes them wait until the replica is in sync.
         let back = !self.sender.positions().may_contain_skipped(position)
-            && !handle.status().may_overwrite
+            && !self.has_permit()
             && (*handle.status().rows.check() != RowCheck::Due || self.needs_no_comparison())
             && self.sender.log_in_sync(position).await;
         if back {
@@ -553,33 +551,17 @@ impl Repair<'_> {
         handle.update(|status| status.rows.break_off_comparison());
     }
 
-    /// Tells a source what the copy at `index` may overwrite. Each copy needs this, because the agent
-    /// may still have the permission of a repair that never reached it.
-    async fn send_permission(self, index: Index, schema: &Schema) -> Result<(), Fault> {
-        let agent = self.handle.endpoint.agent();
-        let (Some(agent), true) = (agent, self.replicas.is_source(self.handle.id)) else {
-            return Ok(());
-        };
-        let status = self.handle.status();
-        let request = if status.may_overwrite {
-            SourceRequest::AllowRepair
-        } else if status.lacks_unlogged() {
-            SourceRequest::AllowRefill(self.refilled_tables(index, schema).await?)
-        } else {
-            SourceRequest::ForbidRepair
-        };
-        let sent = agent.ask_source(request).await.map(drop);
-        sent.map_err(|error| Fault::Failed(error.reason().to_owned()))
+    /// Ends the permit with which a failed step began, unless the source was only away. Returns whether
+    /// the failure leaves a source to its owner.
+    async fn end_failed_repair(self, fault: &Fault, had_permit: bool) -> bool {
+        if had_permit {
+            return !fault.is_absence() && self.end_permit().await.is_ok();
+        }
+        self.replicas.is_source(self.handle.id) && matches!(fault, Fault::Tampered(_))
     }
 
-    /// Ends the owner's permission for a copy, which has one attempt, if the failed step began with
-    /// that permission. Returns whether the failure leaves a source to its owner.
-    fn end_failed_repair(self, fault: &Fault, was_allowed: bool) -> bool {
-        if was_allowed {
-            self.handle.update(|status| status.may_overwrite = false);
-        }
-        self.replicas.is_source(self.handle.id)
-            && (was_allowed || matches!(fault, Fault::Tampered(_)))
+    fn has_permit(self) -> bool {
+        self.replicas.repair_permit(self.handle).is_some()
     }
 
     /// Returns the position from which a protected source replays the log. Fails with
@@ -629,7 +611,7 @@ impl Repair<'_> {
         let _deciding = self.replicas.deciding.lock().await;
         let status = handle.status();
         // The owner has decided while the failed step ran.
-        if status.may_overwrite {
+        if self.has_permit() {
             return;
         }
         if self.copies_managed()

@@ -82,8 +82,6 @@ impl Sender {
             }
         }
         if replica.state != ReplicaState::InSync {
-            // The owner gave any permission without knowing that the source has newer rows.
-            self.handle.update(|status| status.may_overwrite = false);
             return false;
         }
         if !self.positions().has_other_in_sync() {

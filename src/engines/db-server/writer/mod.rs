@@ -24,6 +24,7 @@ use std::sync::Arc;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::SequenceValues;
 use pyql_catalog::change::SchemaChange;
+use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::{PrimaryKey, Schema};
 use pyql_engine::apply::{
     ApplyBatch, ApplyContent, ApplyEntry, PendingChange, SchemaWork, StepRows, checksum_after,
@@ -221,6 +222,7 @@ impl Writer {
     pub async fn copy_in(
         &mut self,
         source: &mut dyn CopyReader,
+        permit: Option<&Permit>,
         saver: &mut dyn RowSaver,
     ) -> Result<(), StorageError> {
         self.recover_position().await?;
@@ -229,7 +231,7 @@ impl Writer {
         let old = (!self.is_damaged).then(|| Arc::clone(self.schema()));
         let mut done = self
             .session_to_replace()
-            .replace(old.as_deref(), source, saver)
+            .replace(old.as_deref(), source, permit, saver)
             .await;
         self.recover_position().await?;
         if let Err(error) = &mut done {

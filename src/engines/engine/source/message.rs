@@ -60,7 +60,7 @@ pub enum SourceRequest {
     },
     /// Makes the release of a replica that pyql has filled remove the database's identity, too.
     LeaveNoTrace,
-    /// Lets the next copy overwrite the rows that differ.
+    /// How a leader of 0.6.0 asks for a repair. It is refused, since it is no permit.
     AllowRepair,
     /// A step that is refused if the source has seen a higher number.
     Switch(u64, SwitchStep),
@@ -68,8 +68,9 @@ pub enum SourceRequest {
     Inventory(Vec<ObjectName>),
     /// Opens a snapshot for the rows of materialized views, and leaves the other snapshot open.
     OpenViewSnapshot(Arc<Schema>),
-    /// Records whether a mirror may move its owner's objects aside.
-    AllowReplace(bool),
+    /// Records the [permit](pyql_catalog::permit) of `--replace` in a mirror, or with `false` ends it.
+    #[serde(rename = "AllowReplace")]
+    RecordPermit(bool),
     /// Fails with [`SourceError::Refused`] if a repair with this schema would touch a table of the owner.
     CheckRepair(Arc<Schema>),
     /// Fails with [`SourceError::Refused`] if the source is a replica, and another program has changed
@@ -97,7 +98,7 @@ pub enum SourceRequest {
     /// Asks for the [`SourceAnswer::Findings`] of a restore in place that leads from the first schema to
     /// the second.
     RestoreLosses([Arc<Schema>; 2]),
-    /// Lets the next copy overwrite these tables, if the source lacks the rows of its unlogged tables.
+    /// How a leader of 0.6.0 asks for a refill of unlogged tables. It is refused, since it is no permit.
     AllowRefill(BTreeSet<TableId>),
     /// Answered by [`SourceAnswer::IsLocked`], also for a mirror.
     ProbeLock(LockProbe),
@@ -116,7 +117,7 @@ pub enum SourceRequest {
     /// Answered by [`SourceAnswer::Extensions`], or by [`SourceAnswer::Done`] if the engine has no
     /// extensions. It changes nothing.
     TryExtension(ExtensionTrial),
-    /// Ends a permission that no copy has used.
+    /// A leader of 0.6.0 sends this before it copies managed tables. It changes nothing.
     ForbidRepair,
 }
 

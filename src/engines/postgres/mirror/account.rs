@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use pyql_catalog::adoption::Share;
 use pyql_catalog::collation::Definition;
+use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::{Namespace, Schema};
 use pyql_db_server::connection::{Result, unless_damaged};
 use pyql_source::engine::Queries;
@@ -77,8 +78,8 @@ pub(super) struct Server {
     pub(super) locale: Option<Definition>,
     /// Whether no trigger or foreign key fires for the writer.
     pub(super) is_silent: bool,
-    /// Whether objects of the database's owner may be moved aside.
-    pub(super) may_replace: bool,
+    /// Lets objects of the database's owner be moved aside.
+    pub(super) permit: Option<Permit>,
 }
 
 /// When a part that could not be created is tried again.
@@ -97,7 +98,7 @@ impl Account {
         let stored = unless_damaged(state::get::<Stored>(connection, ENTRY).await)?;
         let mut stored = stored.flatten().unwrap_or_default().1;
         let sql = "SELECT current_setting('session_replication_role'), to_regclass('pyql.may_replace') IS NOT NULL";
-        let [role, may_replace] = connection.texts(sql).await?.pop().unwrap_or_default();
+        let [role, has_record] = connection.texts(sql).await?.pop().unwrap_or_default();
         let mut roles = ServerRoles::read(connection).await?;
         roles.of_mirror = Some(stored.role_names.clone());
         let trusted = connection.list(&crate::trust::trusted_names()).await?;
@@ -107,7 +108,7 @@ impl Account {
                 roles,
                 locale: locale::read(connection).await?,
                 is_silent: role == "replica",
-                may_replace: may_replace == "t",
+                permit: Permit::from_record(has_record == "t"),
             },
             original: stored.clone(),
             due: std::mem::take(&mut stored.due),

@@ -9,6 +9,7 @@ use pyql_catalog::privilege::Role;
 use pyql_catalog::schema::{FIRST_USER_OID, Schema};
 use pyql_catalog::stored_sql::{Fragment, StoredSql};
 use pyql_db_server::connection::Result;
+use pyql_engine::ownership::Title;
 use pyql_engine::{ErrorCode, StorageError};
 use pyql_expression::binding::{Binding, table_expression};
 use pyql_source::engine::Translation;
@@ -125,7 +126,11 @@ impl Editor<'_> {
                 }
                 return Ok(obstacle.map(|reason| (reason, Retry::Never)));
             }
-            if self.account.server.may_replace && self.move_aside(part, schema).await? {
+            if let Some(permit) = self.account.server.permit.clone()
+                && self
+                    .move_aside(part, schema, Title::Permitted(&permit))
+                    .await?
+            {
                 done = self.attempt(&sql, schema).await?;
             }
         }

@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 use pyql_catalog::named::ObjectKind;
 use pyql_catalog::schema::{CommentTarget, Schema};
 use pyql_db_server::connection::Result;
+use pyql_engine::ownership::{Displaced, ObjectName, Title};
 use pyql_expression::function::string::quote_literal;
 use pyql_types::id::{ObjectId, TableId};
 use pyql_types::name::quote;
@@ -56,7 +57,7 @@ impl Editor<'_> {
             if !is_gone {
                 self.discard_dependents(part, schema).await?;
                 is_gone = self.attempt(&sql, schema).await?.is_ok()
-                    || self.move_aside(part, schema).await?;
+                    || self.move_aside(part, schema, Title::Own).await?;
             }
             self.dropping.remove(&part);
             if is_gone {
@@ -275,7 +276,12 @@ impl Editor<'_> {
     }
 
     /// Frees the name of an object, whether pyql's or the owner's. Returns false for any other part.
-    pub(super) async fn move_aside(&mut self, part: Part, schema: &Arc<Schema>) -> Result<bool> {
+    pub(super) async fn move_aside(
+        &mut self,
+        part: Part,
+        schema: &Arc<Schema>,
+        title: Title<'_>,
+    ) -> Result<bool> {
         let generator = Generator::new(schema, &self.account.server.roles);
         let Some((object, oid)) = generator.designation(part).zip(part.object(schema)) else {
             return Ok(false);
@@ -286,8 +292,10 @@ impl Editor<'_> {
             let rename = format!("ALTER {object} RENAME TO {kept}");
             return Ok(self.attempt(&rename, schema).await?.is_ok());
         }
-        let namespace = namespace.map_or_else(String::new, |own| own.name().to_owned());
-        make_room(self.connection.idle_session(), &namespace, &name).await?;
+        if let Some(namespace) = namespace {
+            let object = Displaced::new(ObjectName::relation(namespace, &name), title);
+            make_room(self.connection.idle_session(), &object).await?;
+        }
         Ok(true)
     }
 }

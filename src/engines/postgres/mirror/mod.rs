@@ -38,6 +38,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use pyql_catalog::SequenceValues;
+use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::{Result, SMALL_BYTES};
 use pyql_engine::StorageError;
@@ -200,9 +201,12 @@ impl Mirror for SourceConnection {
         schemas: [&Arc<Schema>; 2],
         damaged: &[TableId],
         planner: Planner,
+        permit: Option<&Permit>,
     ) -> Result<()> {
         let mut editor = Editor::open(self).await?;
-        editor.begin_repair(schemas, damaged, planner).await?;
+        editor
+            .begin_repair(schemas, damaged, planner, permit)
+            .await?;
         editor.suspend();
         Ok(())
     }
@@ -217,9 +221,14 @@ impl Mirror for SourceConnection {
         Ok(())
     }
 
-    async fn begin_copy(&mut self, old: Option<&Schema>, new: &Arc<Schema>) -> Result<()> {
+    async fn begin_copy(
+        &mut self,
+        old: Option<&Schema>,
+        new: &Arc<Schema>,
+        permit: Option<&Permit>,
+    ) -> Result<()> {
         let mut editor = Editor::open(self).await?;
-        editor.begin_copy(old, new).await?;
+        editor.begin_copy(old, new, permit).await?;
         editor.suspend();
         Ok(())
     }

@@ -11,12 +11,13 @@ use pyql_binder::constant_context;
 use pyql_catalog::change::{Remark, SchemaChange};
 use pyql_catalog::named::{NamedObject, ObjectChange};
 use pyql_catalog::object_privileges::PrivilegeChange;
+use pyql_catalog::permit::Permit;
 use pyql_catalog::routine::Routine;
 use pyql_catalog::schema::{Namespace, Schema, Sequence, Table, View};
 use pyql_catalog::user_type::UserType;
 use pyql_db_server::connection::Result;
 use pyql_engine::StorageError;
-use pyql_engine::ownership::name_of_object;
+use pyql_engine::ownership::{Title, name_of_object};
 use pyql_expression::function::partition::key_text;
 use pyql_plan::Planner;
 use pyql_source::engine::SchemaStep;
@@ -43,6 +44,7 @@ impl Editor<'_> {
         logged: Schemas<'_>,
         damaged: &[TableId],
         planner: Planner,
+        permit: Option<&Permit>,
     ) -> Result<()> {
         let has_new_roles = self.account.learn(logged[1]);
         let [old, new] = &logged.map(|schema| self.account.view(schema));
@@ -101,7 +103,7 @@ impl Editor<'_> {
         // A partition gets the changes of its columns from its parent.
         tables.sort_by_key(|id| old.ancestry(*id).len());
         for id in tables {
-            self.redefine_table(id, [old, new]).await?;
+            self.redefine_table(id, [old, new], permit).await?;
         }
         self.edit_all(
             has.iter()
@@ -204,7 +206,12 @@ impl Editor<'_> {
     }
 
     /// Gives a table its new columns, or makes a successor due.
-    async fn redefine_table(&mut self, id: TableId, [old, new]: Schemas<'_>) -> Result<()> {
+    async fn redefine_table(
+        &mut self,
+        id: TableId,
+        [old, new]: Schemas<'_>,
+        permit: Option<&Permit>,
+    ) -> Result<()> {
         let part = Part::Table(id);
         let (Some(had), Some(has), true) = (old.table(id), new.table(id), self.account.has(part))
         else {
@@ -215,6 +222,10 @@ impl Editor<'_> {
                 return Ok(());
             }
             let object = describe(part, old);
+            let Some(permit) = permit.filter(|permit| permit.covers(id)) else {
+                let reason = format!("the definition of its own {object} differs");
+                return Err(StorageError::tampered(reason));
+            };
             // Its subscribers would silently get no more changes.
             let published = publications::naming(self.connection, &had.qualified()).await?;
             if let Some(publication) = published.first() {
@@ -230,7 +241,7 @@ impl Editor<'_> {
                 object,
                 "the repair cannot alter a table, and moves it to the schema pyql_kept"
             );
-            self.move_aside(part, old).await?;
+            self.move_aside(part, old, Title::Permitted(permit)).await?;
         } else {
             self.retire(had, old).await?;
         }
@@ -336,7 +347,7 @@ impl Editor<'_> {
         let session = self.connection.idle_session();
         let found = ownership::inventory(session, &names).await?;
         for object in found.check_copy(&[], &names)? {
-            make_room(session, &object.schema, &object.name).await?;
+            make_room(session, &object).await?;
         }
         Ok(())
     }

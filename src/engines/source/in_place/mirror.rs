@@ -7,6 +7,7 @@ use std::sync::Arc;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::SequenceValues;
 use pyql_catalog::change::SchemaChange;
+use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::{
     Commit, LockWait, PendingCommit, Result, Schemas, TableSearch, WriteConnection, unless_damaged,
@@ -35,13 +36,7 @@ pub(crate) struct MirrorWriter {
 impl MirrorWriter {
     pub(crate) fn new(connection: Box<dyn Connection>, runtime: &Runtime) -> MirrorWriter {
         let database = uuid::Uuid::nil();
-        let writer = Writer::new(
-            connection,
-            database,
-            Arc::default(),
-            Arc::default(),
-            runtime,
-        );
+        let writer = Writer::new(connection, database, Arc::default(), runtime);
         MirrorWriter { writer }
     }
 
@@ -201,6 +196,7 @@ impl WriteConnection for MirrorWriter {
         &mut self,
         old: Option<&Schema>,
         copy: &mut dyn CopyReader,
+        permit: Option<&Permit>,
         _: &mut dyn RowSaver,
     ) -> Result<()> {
         let schema = copy.schema().clone();
@@ -220,7 +216,7 @@ impl WriteConnection for MirrorWriter {
         ))
         .await?;
         self.writer.connection().plan_for_scans().await?;
-        self.mirror()?.begin_copy(old, &schema).await?;
+        self.mirror()?.begin_copy(old, &schema, permit).await?;
         self.writer.tables.use_schema(&schema);
 
         for table in schema.tables.values() {

@@ -40,7 +40,6 @@ mod writer;
 
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;
 use pyql_catalog::schema::Schema;
@@ -58,7 +57,6 @@ pub(crate) use self::mirror::MirrorWriter;
 pub(crate) use self::reader::Reader;
 pub(crate) use self::sequences::SequenceEntries;
 use self::tables::{LayoutCache, shapes};
-pub(crate) use self::unlogged::Overwritable;
 use crate::engine::{Connection, Engine};
 use crate::fingerprint::shape_statements;
 use crate::state::{self, entry};
@@ -67,22 +65,15 @@ pub(crate) struct InPlace {
     engine: Arc<dyn Engine>,
     database: uuid::Uuid,
     layouts: Arc<LayoutCache>,
-    may_repair: Arc<Mutex<Overwritable>>,
     planner: Planner,
 }
 
 impl InPlace {
-    pub(crate) fn new(
-        engine: Arc<dyn Engine>,
-        database: uuid::Uuid,
-        may_repair: Arc<Mutex<Overwritable>>,
-        planner: Planner,
-    ) -> InPlace {
+    pub(crate) fn new(engine: Arc<dyn Engine>, database: uuid::Uuid, planner: Planner) -> InPlace {
         InPlace {
             engine,
             database,
             layouts: Arc::default(),
-            may_repair,
             planner,
         }
     }
@@ -128,13 +119,8 @@ impl Server for InPlace {
 
     async fn writing(&self, runtime: &Runtime, _: Index) -> Result<Box<dyn WriteConnection>> {
         let connection = self.engine.connect(runtime).await?;
-        let mut writer = writer::Writer::new(
-            connection,
-            self.database,
-            self.may_repair.clone(),
-            self.layouts.clone(),
-            runtime,
-        );
+        let mut writer =
+            writer::Writer::new(connection, self.database, self.layouts.clone(), runtime);
         writer.planner = Some(self.planner);
         Ok(Box::new(writer))
     }

@@ -7,6 +7,7 @@ use std::collections::hash_map::Entry;
 use std::ops::Range;
 
 use pyql_base::limits::watchdog;
+use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::Table;
 use pyql_db_server::connection::Result;
 use pyql_db_server::saving::RowSaver;
@@ -112,12 +113,12 @@ fn next_rows(
     Ok(after.is_some().then_some(rows))
 }
 
-/// Repairs a table in the open transaction. Without `may_overwrite`, it fails if any rows differ.
+/// Repairs a table in the open transaction. Without a permit for the table, it fails if any rows differ.
 pub(super) async fn table(
     tables: &mut Tables,
     table: &Table,
     copy: &mut dyn CopyReader,
-    may_overwrite: bool,
+    permit: Option<&Permit>,
     saver: &mut dyn RowSaver,
 ) -> Result<()> {
     let is_view = tables.schema.views.contains_key(&table.id);
@@ -165,12 +166,12 @@ pub(super) async fn table(
     }
 
     // The user's rows may be the right ones, so only their owner can give them up.
-    if !may_overwrite {
+    let Some(permit) = permit.filter(|permit| permit.covers(table.id)) else {
         return Err(StorageError::tampered(format!(
             "its own table {} differs from that of the other replicas",
             table.flat_name()
         )));
-    }
+    };
     let query = SavedQuery::of(connection, &layout).await?;
     let overwrite = Overwrite {
         connection,
@@ -182,9 +183,7 @@ pub(super) async fn table(
         buckets: &buckets,
         written: 0,
     };
-    let rows = overwrite.run().await?;
-    tracing::warn!(table = %table.flat_name(), rows, "rows of the source are overwritten");
-    Ok(())
+    overwrite.run(permit).await
 }
 
 /// The rows of one table of a copy.
@@ -303,8 +302,7 @@ struct Overwrite<'a> {
 }
 
 impl Overwrite<'_> {
-    /// Returns the number of written rows.
-    async fn run(mut self) -> Result<usize> {
+    async fn run(mut self, permit: &Permit) -> Result<()> {
         let parts = self.buckets.parts();
         let mut of_last = None;
         for part in &parts {
@@ -322,7 +320,9 @@ impl Overwrite<'_> {
             };
             self.insert_missing(part, present).await?;
         }
-        Ok(self.written)
+        let table = self.layout.table.flat_name();
+        tracing::warn!(%table, rows = self.written, permit = ?permit.purpose(), "rows of the source are overwritten");
+        Ok(())
     }
 
     /// Reads the source's rows that may differ in a part of the buckets.

@@ -1,9 +1,10 @@
 //! Repairs a source from a copy of another replica, in one transaction.
 //!
-//! Managed tables are replaced. Adopted tables are only overwritten if their owner has asked for that,
+//! Managed tables are replaced. Adopted tables are only overwritten with a [`Permit`], for the owner's repair
 //! or to refill [unlogged tables](super::unlogged). Otherwise they must have the rows of the copy already,
 //! because a replica has only one position. A PostgreSQL source first gets the definitions that it has missed.
 
+use pyql_catalog::permit::{Permit, Purpose};
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::Result;
 use pyql_db_server::saving::RowSaver;
@@ -15,7 +16,6 @@ use pyql_types::id::Index;
 
 use super::managed::ReadableTables;
 use super::repair;
-use super::unlogged::Overwritable;
 use super::writer::Writer;
 use crate::engine::Connection;
 use crate::fingerprint::stored_shapes;
@@ -28,7 +28,7 @@ impl Writer {
     pub(super) async fn take_copy(
         &mut self,
         copy: &mut dyn CopyReader,
-        allowed: &Overwritable,
+        permit: Option<&Permit>,
         saver: &mut dyn RowSaver,
     ) -> Result<()> {
         let schema = copy.schema().clone();
@@ -36,9 +36,9 @@ impl Writer {
         let syntax = self.connection().syntax();
         self.forget_transaction();
         (self.altering, self.lost_shapes) = Default::default();
-        self.begin_copy(&schema, allowed).await?;
+        self.begin_copy(&schema, permit).await?;
         self.save_readable(copy, saver).await?;
-        self.redefine(copy, saver).await?;
+        self.redefine(copy, permit, saver).await?;
         self.tables.use_schema(&schema);
         self.survey(true).await?;
 
@@ -56,7 +56,7 @@ impl Writer {
             } else if self.tables.is_mirrored(table.id) {
                 self.copy_mirrored(table, copy).await?;
             } else {
-                repair::table(&mut self.tables, table, copy, allowed.has(table.id), saver).await?;
+                repair::table(&mut self.tables, table, copy, permit, saver).await?;
             }
         }
         saver.keep()?;
@@ -85,6 +85,7 @@ impl Writer {
     async fn redefine(
         &mut self,
         copy: &mut dyn CopyReader,
+        permit: Option<&Permit>,
         saver: &mut dyn RowSaver,
     ) -> Result<()> {
         let schema = &copy.schema().clone();
@@ -115,7 +116,7 @@ impl Writer {
         self.connection().plan_for_scans().await?;
         self.mirroring.is_unfinished = true;
         self.mirror()?
-            .begin_repair([&stored, schema], &damaged, planner)
+            .begin_repair([&stored, schema], &damaged, planner, permit)
             .await
     }
 
@@ -133,13 +134,14 @@ impl Writer {
     }
 
     /// Begins the transaction, and deletes what the copy replaces.
-    async fn begin_copy(&mut self, schema: &Schema, allowed: &Overwritable) -> Result<()> {
+    async fn begin_copy(&mut self, schema: &Schema, permit: Option<&Permit>) -> Result<()> {
         let connection = &mut *self.tables.connection;
         let database = self.tables.database;
         let syntax = connection.syntax();
         let adopted = schema.adopted_by(database);
-        let is_refill = matches!(allowed, Overwritable::Only(_));
-        if matches!(allowed, Overwritable::All) {
+        let purpose = permit.map(Permit::purpose);
+        let is_refill = purpose == Some(Purpose::Refill);
+        if purpose == Some(Purpose::Repair) {
             close_fence(connection, &adopted).await?;
         } else if is_refill && !self.lacks_unlogged {
             return Err(StorageError::failed("the unlogged tables need no refill"));

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use pyql_base::invariant;
 use pyql_base::runtime::{Instant, Runtime};
 use pyql_catalog::SequenceValues;
 use pyql_catalog::change::SchemaChange;
+use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::{
     Commit, Outcomes, PendingCommit, Result, Schemas, TableSearch, WriteConnection,
@@ -36,7 +36,6 @@ use super::rows::RowChanges;
 use super::sequences::SequenceEntries;
 use super::tables::{LayoutCache, Search, Tables};
 use super::undo::UndoLog;
-use super::unlogged::Overwritable;
 use super::{read_back, referenced, repair, rows};
 use crate::drift;
 use crate::engine::{Connection, ForeignKey};
@@ -54,7 +53,6 @@ pub(super) struct Writer {
     /// Whether [`Writer::finish_changes`] may have something to do.
     pub(super) is_unfinished: bool,
     pub(super) runtime: Runtime,
-    may_repair: Arc<Mutex<Overwritable>>,
     /// Whether the [marker](super::unlogged) has lost its row.
     pub(super) lacks_unlogged: bool,
     pub(super) altering: SchemaEntry,
@@ -81,7 +79,6 @@ impl Writer {
     pub(super) fn new(
         connection: Box<dyn Connection>,
         database: uuid::Uuid,
-        may_repair: Arc<Mutex<Overwritable>>,
         reader_layouts: Arc<LayoutCache>,
         runtime: &Runtime,
     ) -> Writer {
@@ -92,7 +89,6 @@ impl Writer {
             reader_layouts,
             is_unfinished: true,
             runtime: runtime.clone(),
-            may_repair,
             lacks_unlogged: false,
             altering: SchemaEntry::default(),
             redefined: BTreeSet::new(),
@@ -822,10 +818,11 @@ impl WriteConnection for Writer {
         &mut self,
         _: Option<&Schema>,
         copy: &mut dyn CopyReader,
+        permit: Option<&Permit>,
         saver: &mut dyn RowSaver,
     ) -> Result<()> {
-        let allowed = std::mem::take(&mut *self.may_repair.lock());
-        self.take_copy(copy, &allowed, saver).await
+        let permit = permit.filter(|permit| permit.is_for(self.tables.database));
+        self.take_copy(copy, permit, saver).await
     }
 
     async fn load_sequences(&mut self) -> Result<SequenceValues> {

@@ -487,7 +487,7 @@ impl AgentReplica {
             location: self.source.location(),
             server: engine.server_address(),
             shards: self.source.shards().await.map_err(failed)?,
-            forbids_replace: !self.source.may_replace().await.map_err(failed)?,
+            forbids_replace: !self.source.has_permit_record().await.map_err(failed)?,
             profile: self.database.profile(&self.runtime).await.map_err(failed)?,
             engine: self.database.engine(),
             database: self.uuid,

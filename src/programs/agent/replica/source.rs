@@ -140,6 +140,7 @@ impl AgentReplica {
             schema,
             file,
             term: None,
+            permit: None,
         };
         let mirror = self
             .database

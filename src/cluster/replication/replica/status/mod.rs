@@ -39,8 +39,6 @@ pub struct ReplicaStatus {
     pub(super) lag: Lag,
     /// What is done about the unlogged rows that a source has lost.
     pub(super) unlogged: UnloggedLoss,
-    /// Whether the owner of a source has allowed that the rows which differ are overwritten.
-    pub may_overwrite: bool,
     /// Whether its database is not told of its removal, so that the tables stay a replica's.
     pub keeps_tables: bool,
     /// After its removal, whether its database has confirmed the release of its tables.

@@ -261,6 +261,7 @@ impl CopyEndpoint for Fake {
             schema: Arc::default(),
             file: CopyFile::borrowed(PathBuf::from(self.rows.lock().to_string())),
             term: None,
+            permit: None,
         })
     }
 

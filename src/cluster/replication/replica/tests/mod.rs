@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use pyql_catalog::life::Departure;
+use pyql_catalog::permit::Permit;
 use pyql_raft::command::Command;
 use pyql_types::Value;
 use pyql_types::id::{SchemaVersion, TableId};
@@ -615,6 +616,14 @@ async fn edit_source(bench: &mut Bench, slow: Duration) -> Arc<ReplicaHandle> {
     source
 }
 
+/// Logs the permit for the repair of a source that is out of sync.
+async fn log_permit(bench: &Bench, source: &ReplicaHandle) {
+    let definition = bench.replicas.definition().expect("it is there");
+    let permit = Permit::for_repair(&definition.replicas[&source.id], &definition.schema);
+    let logged = bench.replicas.permits().log(permit).await;
+    logged.expect("the source is being repaired");
+}
+
 #[test]
 fn late_comparison_does_not_lift_a_quarantine() {
     simulate(3, async |bench| {
@@ -636,8 +645,7 @@ fn repair_of_a_source_survives_the_failure_of_an_earlier_attempt() {
         let source = edit_source(bench, Duration::from_millis(400)).await;
         assert_eq!(bench.states()[2], ReplicaState::OutOfSync);
 
-        source.update(|status| status.may_overwrite = true);
-        let requested = bench.replicas.in_sync_set().request_repair(source.id, true);
+        let requested = bench.replicas.permits().order_repair(&source);
         requested.await.expect("the owner may ask");
 
         bench.await_all_in_sync().await;
@@ -654,7 +662,7 @@ fn source_that_has_just_caught_up_is_copied_if_its_owner_asks() {
         bench.settle().await;
         assert_eq!(bench.states()[2], ReplicaState::CatchingUp);
 
-        source.update(|status| status.may_overwrite = true);
+        log_permit(bench, &source).await;
         drop(deciding);
 
         bench.await_all_in_sync().await;
@@ -671,28 +679,38 @@ fn permission_ends_if_there_is_nothing_to_copy_from() {
             other.update(|status| status.rows.note_lost());
         }
 
-        source.update(|status| status.may_overwrite = true);
-        let mut applied = bench.replicas.log.applied();
-        while bench.states()[2] == ReplicaState::OutOfSync {
-            applied.changed().await.expect("the log is open");
-        }
+        let ordered = bench.replicas.permits().order_repair(&source);
+        ordered.await.expect("the owner may ask");
+
+        bench.await_all_in_sync().await;
+        assert!(bench.replicas.is_protected(&source));
+        assert_eq!(source.status().repairs.copied_from(), None);
+    });
+}
+
+/// It would let a later repair overwrite the source without its owner.
+#[test]
+fn log_keeps_no_permit_for_a_source_in_sync() {
+    simulate(3, async |bench| {
+        let source = bench.replicas.handles()[2].clone();
+        bench.make_source(source.id).await;
+        let definition = bench.replicas.definition().expect("it is there");
+        let permit = Permit::for_repair(&definition.replicas[&source.id], &definition.schema);
+
+        assert!(bench.replicas.permits().log(permit).await.is_err());
 
         assert!(bench.replicas.is_protected(&source));
-        bench.await_all_in_sync().await;
-        assert_eq!(source.status().repairs.copied_from(), None);
     });
 }
 
 #[test]
 fn permission_ends_if_the_source_is_ahead_of_the_log() {
     simulate(3, async |bench| {
-        let source = take_out_source(bench, InjectedFaults::default()).await;
+        let source = edit_source(bench, Duration::from_millis(400)).await;
         let end = source.applied();
 
-        source.update(|status| {
-            status.may_overwrite = true;
-            status.rows.hold_ahead_of(end);
-        });
+        log_permit(bench, &source).await;
+        source.update(|status| status.rows.hold_ahead_of(end));
         bench.settle().await;
 
         assert_eq!(bench.states()[2], ReplicaState::Quarantined);
