@@ -334,6 +334,8 @@ tests! {
     move_carries_the_collations_of_mysql: self::collations::collations_of_mysql().await,
     unmanaged_tables_stay_untouched: rotate(Kind::ALL, self::ownership::ownership),
     table_replaced_between_writes_stays_untouched_in_mysql: self::ownership::replaced_between_writes().await,
+    table_swapped_in_during_a_schema_change_stays_untouched_in_mysql: self::ownership::swapped_during_a_migration().await,
+    objects_replaced_in_a_mirror_stay_untouched: self::ownership::replaced_in_a_mirror().await,
     cutback_with_discard_keeps_tables_of_other_schemas: self::ownership::discard_keeps_tables_of_other_schemas().await,
     mirror_runs_no_cascade_of_its_owner: rotate(Kind::POSTGRES_AND_FILE, self::ownership::cascade_in_a_mirror),
     objects_changed_in_the_source_are_reported_and_not_dropped: self::ownership::changed_objects().await,

@@ -85,6 +85,11 @@ impl Move {
         for clause in &self.clauses {
             clauses.push(adopting(session, &self.from, clause).await?);
         }
+        if !self.from.starts_with(SPARE) {
+            let name = [ObjectName::flat(&self.from)];
+            let found = ownership::inventory(session, &name).await?;
+            found.check_table(&name[0])?;
+        }
         match session.run(&statement(&clauses)).await {
             // Dropped columns count towards the limits until the table is rebuilt.
             Err(error) if is_among(&error, &TOO_WIDE) => clauses.push("FORCE".to_owned()),
@@ -138,12 +143,14 @@ impl Switch {
         if !self.renamed().any(|table_move| {
             has(&table_move.to, &table_move.comment) && !has(&table_move.from, &table_move.comment)
         }) {
-            let (found, in_the_way) = self.check_ownership(session).await?;
+            self.check_ownership(session).await?;
             for moved in &self.moves {
                 if !has(&moved.from, &moved.comment) {
                     moved.alter(session).await?;
                 }
             }
+            // The owner may have replaced a table while another was altered.
+            let (found, in_the_way) = self.check_ownership(session).await?;
             self.rename(session, &comments, &found, &in_the_way).await?;
         }
         SchemaRow::Switch.delete(session).await?;

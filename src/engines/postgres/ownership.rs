@@ -198,6 +198,29 @@ pub(crate) async fn versions(
     Ok(versions)
 }
 
+/// For each name, a hash of its object's oid and stored definition, without the object's name, owner and
+/// privileges. `None` if the name is free.
+pub(crate) async fn marks(session: &mut Session, names: &[ObjectName]) -> Result<Vec<Option<u64>>> {
+    let mut marks: Vec<Option<u64>> = vec![None; names.len()];
+    if names.is_empty() {
+        return Ok(marks);
+    }
+    let sql = format!(
+        "{FOUND} SELECT number, pg_catalog.concat(id, \
+         (SELECT ev_action::text FROM pg_rewrite WHERE catalog = 'pg_class'::regclass AND ev_class = id AND ev_type = '1'), \
+         (SELECT pg_catalog.to_jsonb(p.*) - '{{proname,pronamespace,proowner,proacl}}'::text[] \
+          FROM pg_proc p WHERE (p.tableoid, p.oid) = (catalog, id))) FROM found"
+    );
+    for row in session.fetch(&sql, parameters(names)).await? {
+        let hash = xxh3_64(row.field::<&str>(1)?.as_bytes());
+        // A view or a composite type is found as a relation and as a type.
+        if let Some(mark) = marks.get_mut((row.field::<i64>(0)? - 1) as usize) {
+            *mark = Some(mark.unwrap_or_default().wrapping_add(hash));
+        }
+    }
+    Ok(marks)
+}
+
 /// Lists the objects with these names, each as the oids of its catalog and of itself, with a colon.
 pub(crate) async fn addresses(session: &mut Session, names: &[ObjectName]) -> Result<Vec<String>> {
     let sql = format!("{FOUND} SELECT catalog::text || ':' || id::text FROM found");

@@ -16,6 +16,7 @@ use pyql_types::id::{ObjectId, TableId, UserId};
 use pyql_types::name::joined;
 use serde::{Deserialize, Serialize};
 
+use super::marks::Marks;
 use super::own_indexes::OwnIndex;
 use super::pieces::Pieces;
 use crate::ddl::creation::describe;
@@ -65,6 +66,8 @@ struct Stored {
     /// The parts that an unfinished copy has dropped, or has not created yet.
     #[serde(default)]
     due: BTreeSet<Part>,
+    #[serde(default)]
+    marks: Marks,
     /// The owner's indexes that wait for a new table. Only an unfinished copy stores any.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     own_indexes: Vec<OwnIndex>,
@@ -99,6 +102,7 @@ impl Account {
         let mut stored = stored.flatten().unwrap_or_default().1;
         let sql = "SELECT current_setting('session_replication_role'), to_regclass('pyql.may_replace') IS NOT NULL";
         let [role, has_record] = connection.texts(sql).await?.pop().unwrap_or_default();
+        stored.marks.check(connection).await?;
         let mut roles = ServerRoles::read(connection).await?;
         roles.of_mirror = Some(stored.role_names.clone());
         let trusted = connection.list(&crate::trust::trusted_names()).await?;
@@ -215,7 +219,12 @@ impl Account {
         self.due.iter().chain(self.stored.pending.keys()).copied()
     }
 
+    pub(super) fn marks_mut(&mut self) -> &mut Marks {
+        &mut self.stored.marks
+    }
+
     pub(super) fn set_created(&mut self, part: Part) {
+        self.stored.marks.forget(part);
         self.due.remove(&part);
         self.retried.remove(&part);
         self.stored.pending.remove(&part);

@@ -114,6 +114,9 @@ impl Editor<'_> {
 
         let old = concerned(change, before, before);
         let new = concerned(change, before, after);
+        let objects = old.iter().filter_map(|part| part.object(before));
+        let objects: Vec<_> = objects.chain(before.subject_of(change)).collect();
+        self.spare_replaced(objects, before).await?;
         let mut gone: Vec<_> = old.difference(&new).copied().collect();
         parts::sort(&mut gone, before);
         for part in gone.iter().rev() {
@@ -296,6 +299,7 @@ impl Editor<'_> {
             // The same step may move objects there.
             return self.create_due(step.after, |own| own == part).await;
         };
+        self.spare_all_replaced(before).await?;
         if self.account.owns(part) && self.translate(step).await? {
             return Ok(());
         }

@@ -48,6 +48,7 @@ impl Editor<'_> {
         session.exclude_snapshots().await?;
         self.run(END_READERS).await?;
         self.note_lost_tables(old, &found);
+        self.spare_all_replaced(old).await?;
         for table in old.tables.values() {
             self.discard(Part::Access(table.id.0), old).await?;
             self.end_step().await?;

@@ -41,6 +41,8 @@ impl Editor<'_> {
         schema: &'a Arc<Schema>,
     ) -> BoxFuture<'a, Result<bool>> {
         Box::pin(async move {
+            self.spare_replaced(Vec::from_iter(part.object(schema)), schema)
+                .await?;
             let is_held = part.holder(schema).is_none_or(|own| self.account.has(own));
             if !self.account.owns(part) || !is_held || !self.dropping.insert(part) {
                 return Ok(true);

@@ -21,6 +21,7 @@ mod generated;
 mod imported;
 mod inheritance;
 mod keys;
+mod marks;
 mod own_indexes;
 mod own_tables;
 mod pieces;
@@ -261,6 +262,7 @@ impl Mirror for SourceConnection {
         let tables = &editor.account.view(schema);
         editor.complete(tables).await?;
         editor.refresh_stale_views(tables).await?;
+        editor.renew_marks(tables).await?;
         editor.account.store(editor.connection, tables).await
     }
 

@@ -52,6 +52,7 @@ impl Editor<'_> {
         self.connection.idle_session().exclude_snapshots().await?;
         self.account.learn(logged);
         let stored = &self.account.view(logged);
+        self.spare_all_replaced(stored).await?;
         let found = self.inventory(stored).await?;
         let is_marked = |table: &Table| found.is_marked(&MIRROR.table_name(table));
         // The materialized views of a source have no mark.

@@ -48,6 +48,7 @@ impl Editor<'_> {
     ) -> Result<()> {
         let has_new_roles = self.account.learn(logged[1]);
         let [old, new] = &logged.map(|schema| self.account.view(schema));
+        self.spare_all_replaced(old).await?;
         self.note_lost_objects([old, new]).await?;
         let old = &self.follow_renames([old, new], planner).await?;
         refuse_renamed_namespace([old, new])?;

@@ -11,6 +11,7 @@ use pyql_types::name::joined;
 use pyql_types::{Type, Value};
 
 use super::plan::TablePlan;
+use crate::ownership::proof;
 use crate::source::connection::{SYNTAX, SourceConnection};
 use crate::source::values;
 
@@ -75,11 +76,12 @@ async fn fill_rows(
     }
     reader.run(SYNTAX.begin_read).await?;
     Queries::open(&mut reader, &select, &columns.into()).await?;
+    let proof = proof(&table.states[0].name, writer.config.shard, true);
     let session = writer.session().await?;
     while let rows = reader.next().await?
         && !rows.is_empty()
     {
-        let mut updates = vec![SYNTAX.begin_write.to_owned()];
+        let mut updates = vec![SYNTAX.begin_write.to_owned(), proof.clone()];
         for mut row in rows {
             // Equal rows without a key get equal values.
             let condition = match row.split_off(layout.columns.len()).first() {

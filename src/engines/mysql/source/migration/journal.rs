@@ -15,8 +15,10 @@ use pyql_types::name::quote;
 use serde::{Deserialize, Serialize};
 
 use super::definition::{Definition, PartKind};
-use super::transition::{Transition, reference_statements, renaming};
-use super::{DROPPED_COLUMN, MOVED_TABLE, NEW_COLUMN, as_refusal, run_all, run_alter};
+use super::transition::{Alteration, Transition, reference_statements};
+use super::{
+    DROPPED_COLUMN, NEW_COLUMN, alter_all, as_refusal, rename, run_all, run_alter, run_on,
+};
 use crate::source::connection::SourceConnection;
 use crate::source::fence;
 
@@ -117,7 +119,7 @@ impl Journal {
     pub(super) async fn complete(&self, connection: &mut SourceConnection) -> Result<()> {
         for (table, name) in self.located(connection).await? {
             let statement = if table.is_dropped {
-                Some(format!("DROP TABLE {}", quote(&name)))
+                Some((name.clone(), format!("DROP TABLE {}", quote(&name))))
             } else {
                 let from = &Definition::read(connection.session().await?, &name).await?;
                 let hidden = from
@@ -125,10 +127,12 @@ impl Journal {
                     .iter()
                     .filter(|own| own.name.starts_with(DROPPED_COLUMN));
                 let clauses = hidden.map(|own| format!("DROP COLUMN {}", quote(&own.name)));
-                Transition { from, to: from }.statement(clauses.collect())
+                Transition { from, to: from }.alteration(clauses.collect())
             };
             // Only something hidden stays, which the source can serve with.
-            if let Some((statement, error)) = first_refused(connection, statement).await? {
+            if let Some((statement, error)) =
+                first_refused(connection, Vec::from_iter(statement)).await?
+            {
                 tracing::error!(%error, statement, "the source refuses a statement that ends a migration: run it there yourself");
             }
         }
@@ -142,8 +146,7 @@ impl Journal {
             .iter()
             .map(|(table, name)| [&**name, &table.states[0].name])
             .collect();
-        let renaming = renaming(&names, &connection.syntax().own(MOVED_TABLE));
-        run_all(connection, renaming.as_slice()).await?;
+        rename(connection, &names).await?;
 
         // A foreign key that is added again can replace its index, which the second round restores.
         for _ in 0..2 {
@@ -185,13 +188,16 @@ impl Journal {
             .iter()
             .map(|[from, to]| Transition { from, to })
             .collect();
-        let [mut drops, additions] = reference_statements(&all);
+        let [drops, additions] = reference_statements(&all);
         let new = self.tables.values().filter(|table| table.is_new);
-        drops.extend(
-            new.map(|table| format!("DROP TABLE IF EXISTS {}", quote(&table.states[0].name))),
-        );
+        let new: Vec<_> = new
+            .map(|table| format!("DROP TABLE IF EXISTS {}", quote(&table.states[0].name)))
+            .collect();
         // One table that stays locked must not keep the others from getting their columns back.
-        let mut done = run_all(connection, &drops).await;
+        let mut done = alter_all(connection, drops).await;
+        if done.is_ok() {
+            done = run_all(connection, &new).await;
+        }
         for table in all {
             done = done.and(restore_table(connection, table, is_mariadb).await);
         }
@@ -211,12 +217,13 @@ async fn restore_table(
     let clauses = table.ordering_clauses(is_mariadb);
     let whole = if is_mariadb {
         // Old rows may violate a check, as they did before.
-        let unchecked = |sql| format!("SET STATEMENT check_constraint_checks = 0 FOR {sql}");
-        run_all(
-            connection,
-            table.statement(clauses).map(unchecked).as_slice(),
-        )
-        .await
+        let unchecked = table.alteration(clauses).map(|(name, sql)| {
+            (
+                name,
+                format!("SET STATEMENT check_constraint_checks = 0 FOR {sql}"),
+            )
+        });
+        alter_all(connection, Vec::from_iter(unchecked)).await
     } else {
         run_alter(connection, table, clauses).await
     };
@@ -232,14 +239,14 @@ async fn restore_table(
     run_alter(connection, first, first.clauses(is_mariadb)).await?;
     let others: Vec<_> = added
         .iter()
-        .filter_map(|part| table.statement(vec![format!("ADD {part}")]))
+        .filter_map(|part| table.alteration(vec![format!("ADD {part}")]))
         .collect();
     add_again(connection, others).await
 }
 
 /// Adds as many of the old indexes and constraints as the server takes. If it refuses one, the journal
 /// must stay, since nothing else has that definition.
-async fn add_again(connection: &mut SourceConnection, statements: Vec<String>) -> Result<()> {
+async fn add_again(connection: &mut SourceConnection, statements: Vec<Alteration>) -> Result<()> {
     let Some((statement, error)) = first_refused(connection, statements).await? else {
         return Ok(());
     };
@@ -255,13 +262,13 @@ async fn add_again(connection: &mut SourceConnection, statements: Vec<String>) -
 /// Runs statements that the source can serve without, and returns the first that the server refuses.
 async fn first_refused(
     connection: &mut SourceConnection,
-    statements: impl IntoIterator<Item = String>,
+    statements: Vec<Alteration>,
 ) -> Result<Option<(String, StorageError)>> {
     let mut refused = None;
-    for statement in statements {
-        match connection.run(&statement).await {
+    for (table, statement) in statements {
+        match run_on(connection, &table, &statement).await {
             Err(error) if is_final(&error) => refused = refused.or(Some((statement, error))),
-            done => drop(done?),
+            done => done?,
         }
     }
     Ok(refused)
