@@ -539,6 +539,31 @@ async fn replaced_directly(mut proxy: Proxied, mut servers: [Server; 2]) {
     run(&client, "CREATE DATABASE y").await;
 }
 
+/// Somebody replaces the mirror of one created database and the source of another, while the proxy runs.
+async fn replaced_while_served() {
+    let (proxy, mut servers) = with_createdb().await;
+    for (name, server) in ["x", "y"].into_iter().zip(&mut servers) {
+        tool(&proxy, "createdb", &[name]).expect("it is created");
+        let client = app(&proxy, name).await;
+        run(&client, ITEMS).await;
+        let states = format!("SELECT state FROM pyql.replicas WHERE cluster = '{name}'");
+        becomes(&client, &states, "in_sync in_sync").await;
+        as_superuser(server, "postgres", &format!("DROP DATABASE {name} (FORCE)")).await;
+        let theirs = server.create(name).await;
+
+        // The proxy has tried the new database often enough to have filled it.
+        let sessions =
+            format!("SELECT sessions > 5 FROM pg_stat_database WHERE datname = '{name}'");
+        eventually("the proxy keeps trying", async || {
+            answer(&client, &insert("a")).await;
+            as_superuser(server, "postgres", &sessions).await == "t"
+        })
+        .await;
+        assert_eq!(traces(Kind::Postgres, &theirs).await, "0", "{name}");
+        directly(&theirs, ITEMS).await;
+    }
+}
+
 /// A created database that was given back may have direct writes, whether or not the log knows that.
 async fn released_copies() {
     let (mut proxy, mut servers) = with_createdb().await;
@@ -712,6 +737,7 @@ tests! {
     test_runners_create_clone_and_drop_databases: test_runners().await,
     server_decides_who_creates_and_drops_a_database: privileges().await,
     failed_creation_can_be_repeated_and_spares_other_databases: failures().await,
+    database_in_the_place_of_a_created_database_stays_untouched: replaced_while_served().await,
     drop_spares_the_released_copies_of_a_created_database: released_copies().await,
     drop_spares_a_database_whose_log_is_damaged: damaged_log().await,
     created_database_outlasts_mistaken_starts: mistaken_starts().await,

@@ -102,6 +102,7 @@ impl Identities {
         let known = logged.or(joined).or(first.map(|uuid| (Shard::FIRST, uuid)));
         let (former, uuid) = known.unwrap_or((Shard::FIRST, runtime.random_uuid()));
         database.check_login().await?;
+        refuse_namesake(&wanted.location, config, runtime).await?;
         let is_new = known.is_none() && !wanted.is_released;
         shield_other_users(&wanted.location, is_new, &config.consent, runtime).await?;
         database.identify(for_first(former, uuid)).await?;
@@ -267,6 +268,20 @@ async fn connect(
     let state = SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE;
     let mirrored = mirrored.map_err(|error| Error::new(state, error.to_string()))?;
     Ok((connection, mirrored.is_some()))
+}
+
+/// Fails if another database has taken the name of one that pyql has created.
+async fn refuse_namesake(
+    location: &DatabaseLocation,
+    config: &Config,
+    runtime: &Runtime,
+) -> Result<()> {
+    if let Some(identity) = &config.options.created {
+        let mut database = location.user_database()?;
+        database.expect_created(identity);
+        database.source().connect(runtime).await.map_err(unread)?;
+    }
+    Ok(())
 }
 
 /// Must precede pyql's first table in a database. Fails without the consent that this needs.

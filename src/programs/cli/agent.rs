@@ -395,6 +395,7 @@ impl Agent {
                 trusts_functions: self.trust_functions,
                 approvals: self.approvals.approvals(),
                 retained_bytes_max: self.retained_max as u64,
+                created: None,
             },
         };
         config.refuse_redirected(&runtime)?;

@@ -106,6 +106,9 @@ pub struct AgentOptions {
     pub approvals: Arc<Approvals>,
     /// The bytes of its log that a source's server may keep for the change stream.
     pub retained_bytes_max: u64,
+    /// The [identity](crate::ServerDatabases::identity) of a database that pyql has created. Its owner has
+    /// given pyql no other database of that name.
+    pub created: Option<String>,
 }
 
 impl Default for AgentOptions {
@@ -117,6 +120,7 @@ impl Default for AgentOptions {
             trusts_functions: false,
             approvals: Arc::default(),
             retained_bytes_max: pyql_source::service::RETAINED_BYTES_MAX,
+            created: None,
         }
     }
 }
@@ -176,6 +180,9 @@ impl AgentReplica {
             database.trust_functions();
         }
         database.approve(&options.approvals);
+        if let Some(identity) = &options.created {
+            database.expect_created(identity);
+        }
         let disk = runtime.disk();
         let chunks = chunks(&directory);
         let removed = disk.remove_directory(&chunks);

@@ -24,6 +24,7 @@ use pyql_types::id::ClusterId;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::setup::Setup;
+use super::urls::with_database;
 
 /// The pause between two attempts to start the agent of a database that is down.
 const START_PAUSE: Duration = Duration::from_secs(2);
@@ -165,6 +166,19 @@ impl Database {
         )
     }
 
+    /// See [`AgentOptions::created`].
+    fn created_identity(&self, setup: &Setup<'_>) -> Option<String> {
+        let creation = setup.progress().ok()?.creation?;
+        let parent = setup.settings.urls_of(&creation.parent)?;
+        let mut copies = creation.copies.into_iter();
+        let found = copies.find(|copy| {
+            let url = parent.server_of(copy);
+            let database = url.and_then(|url| Database::new(&with_database(url, &copy.name)).ok());
+            database.is_some_and(|database| database.name == self.name)
+        });
+        found?.identity
+    }
+
     /// The error with which the proxy ends if the database can never join.
     pub(super) fn cannot_join(&self, cause: &Error) -> Error {
         let message = format!("{} cannot join: {}", self.name, cause.message());
@@ -209,6 +223,7 @@ impl Database {
                     trusts_functions: true,
                     approvals: self.approvals.clone(),
                     auth_query: setup.auth_query.clone(),
+                    created: self.created_identity(setup),
                     ..AgentOptions::default()
                 },
                 consent: setup.accepted.clone(),
