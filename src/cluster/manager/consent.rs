@@ -17,7 +17,7 @@ use super::endpoints::ask_agent;
 use super::joining::{JoinManager, SECOND_MAX, has_name, known_replica, refuse_clash};
 
 /// What the flags of a starting agent permit.
-pub struct Consent {
+pub struct AgentFlags {
     /// See [`UsedConsent::user`].
     pub user: UserId,
     /// See [`UsedConsent::flags`].
@@ -28,7 +28,7 @@ pub struct Consent {
     pub rejoin: Vec<String>,
 }
 
-impl Consent {
+impl AgentFlags {
     fn renews(&self, used: &UsedConsent) -> bool {
         self.rejoin.contains(&code(used))
     }
@@ -49,7 +49,11 @@ fn is_handed_over(cluster: &ClusterState) -> bool {
 }
 
 /// Whether a join would move tables of the database aside.
-fn would_replace(cluster: &ClusterState, found: &DatabaseDescription, consent: &Consent) -> bool {
+fn would_replace(
+    cluster: &ClusterState,
+    found: &DatabaseDescription,
+    consent: &AgentFlags,
+) -> bool {
     consent.replace && refuse_clash(cluster, found).is_err()
 }
 
@@ -71,7 +75,7 @@ fn has_all_tables(cluster: &ClusterState, found: &DatabaseDescription) -> bool {
 
 impl JoinManager {
     /// The earlier uses of the same flags, the newest first.
-    fn uses_of(&self, consent: &Consent) -> Vec<UsedConsent> {
+    fn uses_of(&self, consent: &AgentFlags) -> Vec<UsedConsent> {
         let catalog = self.group.catalog();
         let all = catalog.joins.consents.iter().rev();
         all.filter(|used| used.user == consent.user && used.flags == consent.flags)
@@ -85,7 +89,7 @@ impl JoinManager {
         &self,
         cluster: &ClusterState,
         found: &DatabaseDescription,
-        consent: &Consent,
+        consent: &AgentFlags,
     ) -> Result<()> {
         let mut uses = self.uses_of(consent);
         if uses.iter().any(|used| consent.renews(used)) {
@@ -131,7 +135,7 @@ impl JoinManager {
         &self,
         cluster: &ClusterState,
         found: &DatabaseDescription,
-        consent: &Consent,
+        consent: &AgentFlags,
         used: &UsedConsent,
     ) -> bool {
         let would_replace = would_replace(cluster, found, consent);
@@ -168,7 +172,7 @@ impl JoinManager {
     }
 
     /// Records that the flags have made the database with this endpoint id a replica.
-    pub async fn use_consent(&self, endpoint: uuid::Uuid, consent: &Consent) -> Result<()> {
+    pub async fn use_consent(&self, endpoint: uuid::Uuid, consent: &AgentFlags) -> Result<()> {
         let uses = self.uses_of(consent);
         let renewed = uses.iter().find(|used| consent.renews(used));
         let is_recorded = renewed.is_none() && uses.iter().any(|used| used.endpoint == endpoint);

@@ -13,7 +13,7 @@ use pyql_catalog::source::{CutoverOptions, Phase};
 use pyql_catalog::{ClusterState, User};
 use pyql_endpoint::message::DatabaseDescription;
 use pyql_endpoint::rows_of_another;
-use pyql_manager::consent::Consent;
+use pyql_manager::consent::AgentFlags;
 use pyql_manager::joining::{Applicant, has_table, known_replica, new_tables};
 use pyql_manager::source::{Attachment, NO_STREAM, Order};
 use pyql_manager::{ClusterManager, GroupServices};
@@ -55,7 +55,7 @@ pub struct StartFlags {
 }
 
 impl JoinOptions {
-    fn consent(&self, account: UserId, found: &DatabaseDescription) -> Option<Consent> {
+    fn consent(&self, account: UserId, found: &DatabaseDescription) -> Option<AgentFlags> {
         let start = self.start.as_ref()?;
         let replace = self.applicant.replace;
         let tables = self.tables.as_ref();
@@ -67,7 +67,7 @@ impl JoinOptions {
             self.follow,
             tables.map_or("\0".to_owned(), |names| names.join(","))
         );
-        Some(Consent {
+        Some(AgentFlags {
             user: account,
             flags: xxh3_64(flags.as_bytes()),
             replace,

@@ -115,7 +115,7 @@ pub(super) struct Proxy {
     #[command(flatten)]
     trial: TrialFlags,
     #[command(flatten)]
-    consent: Consent,
+    consent: Overrides,
     /// Lets a database that was released or removed join again, or a copy replace its original. Give the code
     /// that the error message names
     #[arg(long, env = "PYQL_REJOIN", value_name = "CODE", value_delimiter = ',')]
@@ -195,7 +195,7 @@ struct TrialFlags {
 
 /// What the owner of the databases permits.
 #[derive(Args, Clone, Copy)]
-struct Consent {
+struct Overrides {
     /// Does not ask before your database begins to refuse direct writes. It does not replace --accept
     #[arg(long)]
     yes: bool,

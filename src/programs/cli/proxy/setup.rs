@@ -37,7 +37,7 @@ use super::origin::origin;
 use super::peers::{Peers, servers_hash};
 use super::progress::Progress;
 use super::urls::Urls;
-use super::{Consent, refused};
+use super::{Overrides, refused};
 use crate::agent::encoded;
 use crate::explained;
 use crate::node::ADMIN;
@@ -72,7 +72,7 @@ pub(super) struct Settings<'a> {
     pub(super) config: &'a NodeConfig,
     /// The address on which the agents listen.
     pub(super) host: IpAddr,
-    pub(super) consent: Consent,
+    pub(super) consent: Overrides,
     pub(super) accepted: consent::Consent,
     pub(super) approvals: Arc<Approvals>,
     pub(super) auth_query: Option<&'a str>,
@@ -94,7 +94,7 @@ pub(super) struct Setup<'a> {
     /// The file with the [`Progress`].
     pub(super) file: PathBuf,
     pub(super) config: &'a NodeConfig,
-    pub(super) consent: Consent,
+    pub(super) consent: Overrides,
     pub(super) auth_query: Option<AuthQuery>,
     /// Whether the owner's password follows the server's password, and not the URL's.
     pub(super) follows_own_password: bool,
