@@ -14,6 +14,7 @@ mod databases;
 mod definitions;
 mod dialect;
 pub(crate) mod direct;
+mod drift;
 mod endings;
 mod failing_alone;
 mod filled;
@@ -338,7 +339,6 @@ tests! {
     objects_replaced_in_a_mirror_stay_untouched: self::ownership::replaced_in_a_mirror().await,
     cutback_with_discard_keeps_tables_of_other_schemas: self::ownership::discard_keeps_tables_of_other_schemas().await,
     mirror_runs_no_cascade_of_its_owner: rotate(Kind::POSTGRES_AND_FILE, self::ownership::cascade_in_a_mirror),
-    objects_changed_in_the_source_are_reported_and_not_dropped: self::ownership::changed_objects().await,
     rest_contract_holds_on_imported_tables: rotate(Kind::ALL, self::rest_contract::rest_contract),
     following_notices_a_restored_server: rotate(Kind::SERVERS, self::following::restored_server),
     following_postgresql_goes_on_beside_other_users: self::following::other_users().await,

@@ -90,6 +90,21 @@ pub struct Carried {
     /// Set by a proxy. Without it, the ids of roles are derived from this data cluster and its source.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub role_origin: Option<RoleOrigin>,
+    /// The number of log entries that have followed direct changes; `None` before the first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub followed: Option<u64>,
+    /// The objects that cannot be used, by oid.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub unimported: BTreeMap<u32, Unimported>,
+}
+
+/// A direct change of a source that pyql cannot import, and that keeps an object from being used.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Msgpack)]
+pub struct Unimported {
+    /// What was changed, and why it cannot be imported.
+    pub reason: String,
+    /// Whether only writes would differ from the source's.
+    pub is_readable: bool,
 }
 
 /// The columns whose type the source cannot declare, such as `uuid`, by the names of table and column.

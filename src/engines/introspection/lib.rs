@@ -15,6 +15,7 @@ mod ddl;
 pub mod definitions;
 mod form;
 pub mod outline;
+pub mod parts;
 pub mod tokens;
 pub mod translate;
 

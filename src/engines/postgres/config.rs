@@ -11,6 +11,7 @@ use pyql_types::id::Term;
 
 use crate::address::{Address, FormerLocation};
 use crate::source::layouts::KnownColumns;
+use crate::source::parts::KnownGroups;
 
 /// The address of a database, with user and password.
 #[derive(Clone)]
@@ -30,6 +31,7 @@ pub struct Config {
     /// What all connections have read, and need not read again unless it changes.
     pub(super) large_entries: Arc<LargeEntries>,
     pub(super) columns: Arc<KnownColumns>,
+    pub(super) groups: Arc<KnownGroups>,
 }
 
 impl Config {
@@ -45,6 +47,7 @@ impl Config {
             created: None,
             large_entries: Arc::default(),
             columns: Arc::default(),
+            groups: Arc::default(),
         })
     }
 

@@ -38,6 +38,7 @@ use crate::migration::Migrator;
 use crate::mirror::Mirror;
 use crate::restore::Restore;
 use crate::statement::{Statement, Text, expect_written, texts};
+use crate::watch::Watch;
 
 /// The address of a database.
 #[boxed_async]
@@ -282,14 +283,9 @@ pub trait Catalog: Send {
     /// Returns the relations that depend on these objects, such as by a foreign key.
     async fn dependents(&mut self, names: &[ObjectName]) -> Result<Vec<ObjectName>>;
 
-    /// Hashes an aspect of each of these objects that exists, if the database runs the data cluster's
-    /// own definitions. It may clear the search path of an open transaction.
-    async fn versions(
-        &mut self,
-        _objects: &BTreeMap<u32, ObjectName>,
-        _aspect: Aspect,
-    ) -> Result<BTreeMap<u32, u64>> {
-        Ok(BTreeMap::new())
+    /// The same session, if the direct changes of the database's definitions are followed.
+    fn watch(&mut self) -> Option<&mut dyn Watch> {
+        None
     }
 
     /// Tells by their flat names which tables are [published](Schema::is_published). The result is
@@ -394,15 +390,6 @@ pub trait Catalog: Send {
     async fn end_alterations(&mut self, _after: &Arc<Schema>) -> Result<()> {
         Ok(())
     }
-}
-
-/// What tells two versions of an object apart.
-#[derive(Clone, Copy)]
-pub enum Aspect {
-    /// The identities of its rows in the server's catalog.
-    CatalogRows,
-    /// Its definition, and the last refresh of a materialized view.
-    Text,
 }
 
 /// The statements for each table and view. The first statement creates the relation itself.

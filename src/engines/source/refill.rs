@@ -191,7 +191,8 @@ pub async fn prepare(
     let syntax = connection.syntax();
     let reset = [
         state::removal(syntax, entry::POSITION),
-        state::removal(syntax, entry::VERSIONS),
+        // The objects that are created again must not be taken for direct changes.
+        crate::drift::forgetting(syntax),
         state::put_statements(syntax, entry::SCHEMA, 0, schema)?,
     ];
     let mut switch = Switch {

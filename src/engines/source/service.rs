@@ -18,6 +18,7 @@ use pyql_engine::source::message::{
     Scope, SnapshotRequest, SnapshotStep, SourceAnswer, SourceError, SourceRequest, SwitchStep,
 };
 use pyql_introspection::definitions::Report;
+use pyql_introspection::parts::PartChange;
 use pyql_plan::Planner;
 use pyql_types::id::ClusterId;
 use pyql_types::write::Failure;
@@ -64,6 +65,8 @@ pub struct SourceService {
     /// Materialized views are copied from this snapshot, so that a refresh ends no verification.
     view_snapshot: Mutex<Option<Snapshot>>,
     stream: Mutex<Option<Stream>>,
+    /// The direct changes that were listed last.
+    last_look: parking_lot::Mutex<Vec<PartChange>>,
     /// Held during the steps that change the source.
     switching: Mutex<()>,
     asked: parking_lot::Mutex<Instant>,
@@ -93,6 +96,7 @@ impl SourceService {
             snapshot: Mutex::default(),
             view_snapshot: Mutex::default(),
             stream: Mutex::default(),
+            last_look: parking_lot::Mutex::default(),
             switching: Mutex::default(),
             asked: parking_lot::Mutex::new(runtime.now()),
             is_claimed: AtomicBool::new(false),
@@ -209,6 +213,9 @@ impl SourceService {
                 state::put(&mut *connection, state::entry::REPLICAS, &replicas).await?;
                 Ok(SourceAnswer::Done)
             }
+            SourceRequest::DirectChanges
+            | SourceRequest::NoteFollowed(_)
+            | SourceRequest::Roles => self.answer_on_drift(cluster, &request).await,
             SourceRequest::CheckRepair(schema) => self.check_repair(cluster, &schema).await,
             SourceRequest::AllowRepair | SourceRequest::AllowRefill(_) => {
                 Err(SourceError::Refused(
@@ -237,6 +244,35 @@ impl SourceService {
             Some(obstacle) => Err(SourceError::Refused(obstacle)),
             None => Ok(SourceAnswer::Done),
         }
+    }
+
+    /// Answers the requests with which the leader follows direct changes.
+    async fn answer_on_drift(
+        &self,
+        cluster: ClusterId,
+        request: &SourceRequest,
+    ) -> Result<SourceAnswer, SourceError> {
+        let mut connection = self.connection().await?;
+        expect_claim(&mut *connection, cluster).await?;
+        let answer = match request {
+            SourceRequest::NoteFollowed(followed) => {
+                let _alone = self.switching.lock().await;
+                drift::note_followed(&mut *connection, followed, &self.runtime).await?;
+                SourceAnswer::Done
+            }
+            SourceRequest::Roles => match connection.logins(None).await? {
+                Some(roles) => SourceAnswer::Logins(Box::new(roles)),
+                None => SourceAnswer::Done,
+            },
+            _ => {
+                let last = std::mem::take(&mut *self.last_look.lock());
+                let found = drift::look(&mut *connection, &last).await?;
+                self.last_look.lock().clone_from(&found.changes);
+                SourceAnswer::DirectChanges(found)
+            }
+        };
+        self.keep(connection);
+        Ok(answer)
     }
 
     async fn maintain(&self, work: &Maintenance) -> Result<SourceAnswer, SourceError> {
@@ -333,7 +369,7 @@ impl SourceService {
                 self.switch(connection).enlist().await?;
                 SourceAnswer::Done
             }
-            SourceRequest::CheckDrift => match drift::find(connection).await? {
+            SourceRequest::CheckDrift => match drift::unknown_column(connection).await? {
                 Some(change) => return Err(SourceError::Refused(change)),
                 None => SourceAnswer::Done,
             },

@@ -56,8 +56,11 @@ pub(crate) mod entry {
     pub(crate) const ARRIVED: &str = "arrived";
     /// Its number is the version of their encoding; see [`crate::fingerprint`].
     pub(crate) const SHAPES: &str = "shapes";
-    /// The versions of the objects that cannot carry a mark; see [`crate::drift`].
-    pub(crate) const VERSIONS: &str = "versions";
+    /// Has the epoch of the parts that were last seen, and is the beginning of the entries with their
+    /// groups; see [`crate::drift`].
+    pub(crate) const SEEN: &str = "seen";
+    /// The direct changes that the next schema entry follows. Its name begins with [`SEEN`].
+    pub(crate) const FOLLOWED: &str = "seen next";
     /// The run of the server in which the source was last seen with all acknowledged writes.
     pub(crate) const RUN: &str = "run";
     /// Exists from a suspension until the log has accepted the changes of other programs. It has

@@ -16,6 +16,7 @@ use pyql_expression::function::large_object;
 use pyql_types::id::{SchemaVersion, Term};
 
 use crate::capture;
+use crate::drift;
 use crate::engine::{Connection, Engine};
 use crate::in_place;
 use crate::keyless;
@@ -273,7 +274,8 @@ impl Switch<'_> {
             .map(|entry| state::removal(syntax, entry))
             .join("; ");
         let of_sequences = in_place::SequenceEntries::removal(syntax);
-        self.transaction(number, &format!("{removals}; {of_sequences}"))
+        let of_parts = drift::forgetting(syntax);
+        self.transaction(number, &format!("{removals}; {of_sequences}; {of_parts}"))
             .await?;
         let statements = self.connection.restoration().await?;
         self.run_where_possible(&statements).await?;

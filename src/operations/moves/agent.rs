@@ -9,10 +9,11 @@ use pyql_catalog::schema::{Schema, Table};
 use pyql_endpoint::Endpoint;
 use pyql_engine::release::Losses;
 use pyql_engine::source::message::{
-    ComparedView, Counter, Following, Page, PageRequest, Poll, Position, Scope, SnapshotRequest,
-    SnapshotStep, SourceAnswer, SourceError, SourceRequest, Suspension, SwitchStep, ViewSummary,
+    ComparedView, Counter, DirectChanges, Following, Page, PageRequest, Poll, Position, Scope,
+    SnapshotRequest, SnapshotStep, SourceAnswer, SourceError, SourceRequest, Suspension,
+    SwitchStep, ViewSummary,
 };
-use pyql_introspection::access::Logins;
+use pyql_introspection::access::{Access, Logins};
 use pyql_introspection::definitions::Definitions;
 use pyql_types::digest::Digest;
 use pyql_types::id::{Index, TableId};
@@ -87,6 +88,15 @@ impl Agent {
             Err(failure) if failure.is_lasting() => Err(failure),
             _ => Ok(()),
         }
+    }
+
+    pub(crate) async fn direct_changes(&self) -> Result<DirectChanges> {
+        ask!(self, SourceRequest::DirectChanges, SourceAnswer::DirectChanges(found) => found)
+    }
+
+    /// All roles of the server.
+    pub(crate) async fn roles(&self) -> Result<Access> {
+        ask!(self, SourceRequest::Roles, SourceAnswer::Logins(roles) => roles.access)
     }
 
     pub(crate) async fn published(&self) -> Result<BTreeMap<String, bool>> {

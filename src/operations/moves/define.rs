@@ -251,7 +251,7 @@ async fn drop_object(work: &mut ImportTransaction, sql: &str) -> Result<()> {
 }
 
 /// Whether the statement that drops an imported object can be planned.
-fn exists(work: &ImportTransaction, definition: &Definition) -> Result<bool> {
+pub(crate) fn exists(work: &ImportTransaction, definition: &Definition) -> Result<bool> {
     match work.statements.plan(&definition.drop) {
         Ok(_) => Ok(true),
         Err(error) if has_nothing_to_drop(error.state()) => Ok(false),
@@ -260,7 +260,7 @@ fn exists(work: &ImportTransaction, definition: &Definition) -> Result<bool> {
 }
 
 /// Whether planning the removal of an object has failed because there is no such object of its own.
-fn has_nothing_to_drop(state: SqlState) -> bool {
+pub(crate) fn has_nothing_to_drop(state: SqlState) -> bool {
     // It has gone with another object, whose successor may have its name.
     const GONE: [SqlState; 6] = [
         SqlState::UNDEFINED_TABLE,

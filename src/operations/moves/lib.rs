@@ -10,6 +10,7 @@
 //! - `driver` takes orders and chooses the next step;
 //! - `attachment`, `cutover`, `cutback` and `release` change the phase, and `losses` checks a release;
 //! - `import` brings definitions and rows up to date as far as `admit` allows, and `verify` compares the rows;
+//! - `drift` follows the direct changes of a serving source's catalog, and `direct_changes` those of its rows and columns;
 //! - `arrival` imports tables into a data cluster that serves others;
 //! - `migration` is what the steps share, with `lag`;
 //! - `define` creates objects, `load` copies rows through a `pipeline`, `counters` carries sequences;
@@ -35,6 +36,7 @@ mod cutback;
 mod cutover;
 mod define;
 mod direct_changes;
+mod drift;
 mod driver;
 mod failure;
 mod follow;

@@ -12,6 +12,7 @@ use pyql_catalog::server_statistics::ServerStatistics;
 use pyql_catalog::source::{Phase, Source};
 use pyql_introspection::access::Logins;
 use pyql_introspection::definitions::Definitions;
+use pyql_introspection::parts::PartChange;
 use pyql_macros::Msgpack;
 use pyql_types::digest::Digest;
 use pyql_types::id::{Index, SchemaVersion, TableId};
@@ -73,9 +74,15 @@ pub enum SourceRequest {
     RecordPermit(bool),
     /// Fails with [`SourceError::Refused`] if a repair with this schema would touch a table of the owner.
     CheckRepair(Arc<Schema>),
-    /// Fails with [`SourceError::Refused`] if the source is a replica, and another program has changed
-    /// its partitions, columns, views, routines, types or sequences.
+    /// Fails with [`SourceError::Refused`] if the source is a replica, and one of its tables has a
+    /// column that pyql lacks.
     CheckDrift,
+    /// Answered by [`SourceAnswer::DirectChanges`]. An agent of 0.6.0 lacks it, and the next two.
+    DirectChanges,
+    /// Tells the source which of its direct changes are followed.
+    NoteFollowed(Followed),
+    /// Like [`SourceRequest::Logins`], without passwords. It needs no authentication query.
+    Roles,
     /// Fails with [`SourceError::Refused`] if a restore may have taken back entries up to this index.
     CheckUnrestored(Index),
     /// Stores the endpoint id and a description of each other replica of the data cluster.
@@ -223,6 +230,41 @@ pub struct Suspension {
     pub next_key: u64,
 }
 
+/// The parts of a source's catalog that differ from the last state seen.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Msgpack)]
+pub struct DirectChanges {
+    /// The version of the schema that the source has applied.
+    pub schema: SchemaVersion,
+    /// The changes, in the order of their ids.
+    pub changes: Vec<PartChange>,
+}
+
+/// The parameters of [`SourceRequest::NoteFollowed`].
+#[derive(Clone, Debug, Serialize, Deserialize, Msgpack)]
+pub struct Followed {
+    /// The changes that need not be reported again.
+    pub changes: DirectChanges,
+    /// If the next schema entry [follows](follows_direct_changes) them: the tables that it adds, which
+    /// are fenced now, and those that it gives up. `None` if they need no entry.
+    pub tables: Option<[Arc<Schema>; 2]>,
+}
+
+/// Whether a log entry that begins with these changes follows direct changes of the source in
+/// `database`. That source has them already, and all other replicas make them.
+pub fn follows_direct_changes(
+    database: uuid::Uuid,
+    before: &Schema,
+    changes: &[SchemaChange],
+) -> bool {
+    let Some(SchemaChange::Source(Some(first))) = changes.first() else {
+        return false;
+    };
+    let mut sources = std::iter::once(first).chain(&first.share.later);
+    let new = sources.find(|source| source.database == database);
+    new.zip(before.source_in(database))
+        .is_some_and(|(new, old)| new.carried.followed > old.carried.followed)
+}
+
 /// Whether the changes of a log entry describe what other programs have already done to the source.
 /// Such an entry begins by passing through [`Phase::Importing`]. The source only records the new
 /// schema, and all other replicas must be copied.
@@ -313,6 +355,8 @@ pub enum SourceAnswer {
     Changes(Page),
     /// Which of the requested names exist, and who owns them.
     Inventory(Inventory),
+    /// What other programs have changed in the source's catalog.
+    DirectChanges(DirectChanges),
     /// The answer to [`SwitchStep::Suspend`].
     Suspended(Suspension),
     /// The rows of a view.

@@ -16,12 +16,13 @@ use pyql_introspection::access::Logins;
 use pyql_macros::boxed_async;
 use pyql_plan::Planner;
 use pyql_source::engine::{
-    Alteration, Aspect, Catalog, Creation, ForeignKey, Queries, SchemaStep, Translation,
+    Alteration, Catalog, Creation, ForeignKey, Queries, SchemaStep, Translation,
 };
 use pyql_source::import::{Examination, SourceNames};
 use pyql_source::layout::Layouts;
 use pyql_source::mirror::Mirror;
 use pyql_source::restore::Restore;
+use pyql_source::watch::Watch;
 use pyql_types::id::TableId;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -172,12 +173,8 @@ impl Catalog for SourceConnection {
         ownership::dependents(self.idle_session(), names).await
     }
 
-    async fn versions(
-        &mut self,
-        objects: &BTreeMap<u32, ObjectName>,
-        aspect: Aspect,
-    ) -> Result<BTreeMap<u32, u64>> {
-        ownership::versions(self.idle_session(), objects, aspect).await
+    fn watch(&mut self) -> Option<&mut dyn Watch> {
+        if self.is_mirror { None } else { Some(self) }
     }
 
     async fn published(&mut self) -> Result<BTreeMap<String, bool>> {

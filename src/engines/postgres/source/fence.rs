@@ -33,7 +33,7 @@ pub(crate) const IS_OUTSIDER: &str =
     "NOT pg_catalog.has_schema_privilege('pyql'::text, 'CREATE'::text)";
 
 /// The entry with the statements that bring back the triggers which were set aside.
-const SET_ASIDE: &str = "triggers";
+pub(super) const SET_ASIDE: &str = "triggers";
 
 /// The statements that create the function of a shard's triggers.
 fn create_function(shard: Shard) -> String {
@@ -66,7 +66,7 @@ fn create_function(shard: Shard) -> String {
 
 /// The triggers of all tables, with the names of these as [`pyql_catalog::schema::Table::qualified`]
 /// has them.
-const TRIGGERS: &str = r#"
+pub(super) const TRIGGERS: &str = r#"
     SELECT CASE nspname WHEN 'public' THEN 'public' ELSE '"' || replace(nspname, '"', '""') || '"' END
         || '."' || replace(relname, '"', '""') || '"', quote_ident(tgname), tgenabled
     FROM pg_trigger JOIN pg_class c ON c.oid = tgrelid JOIN pg_namespace n ON n.oid = relnamespace"#;

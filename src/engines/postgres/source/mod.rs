@@ -20,6 +20,7 @@ mod opaque;
 mod other_users;
 mod outlines;
 mod padded_keys;
+pub(crate) mod parts;
 mod pgoutput;
 pub(crate) mod publications;
 pub(crate) mod queries;

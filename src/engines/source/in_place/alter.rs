@@ -25,6 +25,7 @@ use pyql_types::{Row, Value};
 use super::drops::WaitingDrops;
 use super::tables::Tables;
 use crate::conversion::RowConversion;
+use crate::drift;
 use crate::engine::{Alteration, Connection, SchemaStep, untranslatable};
 use crate::fingerprint::stored_shapes;
 use crate::keyless;
@@ -43,16 +44,11 @@ pub(crate) async fn accept(
     changes: &[SchemaChange],
     has_written: bool,
 ) -> std::result::Result<(), SourceError> {
-    // The owner's objects, and the owner's edits of imported objects, must survive the statement.
+    // The owner's objects must survive the statement.
     let last = &Arc::new(schema.apply(changes).map_err(failed)?);
     if let Some(name) = ownership::affected_object(connection, database, schema, changes).await? {
         return Err(SourceError::Refused(format!(
             "a change that affects {name}, which pyql did not import or create,"
-        )));
-    }
-    if let Some(name) = crate::drift::changed_object(connection, schema, last).await? {
-        return Err(SourceError::Refused(format!(
-            "dropping {name}, which was changed in the source,"
         )));
     }
 
@@ -145,6 +141,18 @@ fn has_outdated_partitions(schema: &Schema, table: TableId) -> bool {
         .any(|(_, column)| root.column_named(&column.name).is_none())
 }
 
+/// Who makes the changes of a schema entry in the source.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(super) enum Maker {
+    /// The writer.
+    #[default]
+    Pyql,
+    /// Other programs have made them, and the entry has the rows of its new tables; see [`crate::drift`].
+    Followed,
+    /// Other programs have made them, and the entry has no rows; see [`is_reimport`].
+    Reimport,
+}
+
 /// A schema entry that is being applied.
 #[derive(Default)]
 pub(super) struct SchemaEntry {
@@ -156,8 +164,7 @@ pub(super) struct SchemaEntry {
     created: Vec<TableId>,
     /// Whether [`SchemaEntry::end_mirrored`] has something to do.
     has_due_parts: bool,
-    /// Whether other programs have made the changes; see [`is_reimport`].
-    pub(super) is_reimport: bool,
+    pub(super) maker: Maker,
     /// The table and position of a generated column that the last change has added. The server has
     /// computed its values at once, but for the log they are NULL until the step's rows are written.
     pub(super) unfilled: Option<(TableId, usize)>,
@@ -193,12 +200,20 @@ impl SchemaEntry {
                 .await?
                 .ok_or_else(lacks)?;
             return Ok(SchemaEntry {
-                is_reimport: true,
+                maker: Maker::Reimport,
                 ..SchemaEntry::default()
             });
         }
 
         let connection = &mut *tables.connection;
+        if let Some(first) = steps.first()
+            && drift::take_followed(connection, tables.database, before, first.changes).await?
+        {
+            return Ok(SchemaEntry {
+                maker: Maker::Followed,
+                ..SchemaEntry::of_steps(before, steps)?
+            });
+        }
         let footprint = Footprint::in_source(
             ownership::kind(connection),
             Some(tables.database),
@@ -212,6 +227,11 @@ impl SchemaEntry {
     /// Whether the entry has created the table, which may not have its write fence yet.
     pub(super) fn has_created(&self, table: TableId) -> bool {
         self.created.contains(&table)
+    }
+
+    /// Whether the log takes a table for new and empty, although the source has its rows already.
+    pub(super) fn finds_filled(&self, table: TableId) -> bool {
+        self.maker == Maker::Followed && self.has_created(table)
     }
 
     /// Notes which rows of a table with an unfilled column a piece expects.
@@ -307,11 +327,11 @@ impl SchemaEntry {
         let [last, end] = &self.advance(schemas.after);
         let step = SchemaStep::new(change, schemas, last, end);
 
-        // After a reimport the user's tables have the change already, and only pyql's copies of
+        // After a direct change the user's tables have it already, and only pyql's copies of
         // rows are left.
         let is_migrated = tables.connection.migrator().is_some();
-        if self.is_reimport {
-            if let SchemaChange::DropTable(_) = change {
+        if self.maker != Maker::Pyql {
+            if self.maker == Maker::Followed || matches!(change, SchemaChange::DropTable(_)) {
                 change_copies(tables, step).await?;
             }
         } else if !is_migrated {
@@ -331,7 +351,7 @@ impl SchemaEntry {
             self.created.push(table.id);
         }
         if is_migrated
-            && self.is_reimport
+            && self.maker == Maker::Reimport
             && let SchemaChange::CreateTable(table) = change
             && !last.views.contains_key(&table.id)
         {
@@ -391,7 +411,7 @@ impl SchemaEntry {
                     .await?,
             );
         }
-        if self.is_reimport {
+        if self.maker == Maker::Reimport {
             statements.push(state::removal(syntax, entry::ALTERED));
         }
         for statement in statements {

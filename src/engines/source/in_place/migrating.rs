@@ -15,6 +15,7 @@ use pyql_engine::apply::DdlBatch;
 use pyql_engine::source::message::{KeylessChange, SourceError};
 use pyql_types::id::TableId;
 
+use super::alter::Maker;
 use super::alter::number_rows;
 use super::writer::Writer;
 use crate::engine::{Connection, untranslatable};
@@ -76,7 +77,7 @@ impl Writer {
             let migration = Migration::new(self.tables.database, &schema, step.changes)?;
             schema = migration.after.clone();
             let due = &mut self.migrating.due;
-            due.push_back((!self.altering.is_reimport).then_some(migration));
+            due.push_back((self.altering.maker != Maker::Reimport).then_some(migration));
             due.extend(step.changes[1..].iter().map(|_| None));
         }
         Ok(())

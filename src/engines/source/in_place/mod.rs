@@ -57,6 +57,7 @@ pub(crate) use self::mirror::MirrorWriter;
 pub(crate) use self::reader::Reader;
 pub(crate) use self::sequences::SequenceEntries;
 use self::tables::{LayoutCache, shapes};
+pub(crate) use self::tampering::check_tables;
 use crate::engine::{Connection, Engine};
 use crate::fingerprint::shape_statements;
 use crate::state::{self, entry};
@@ -138,7 +139,7 @@ pub(crate) async fn adoption(
     let shapes = shapes(schema, &connection.layouts(schema).await?)?;
     let statements = [
         format!("DELETE FROM {}", syntax.own("source_outcomes")),
-        state::removal(syntax, entry::VERSIONS),
+        crate::drift::forgetting(syntax),
         state::put_statements(syntax, entry::SCHEMA, 0, schema)?,
         shape_statements(syntax, &shapes)?,
         state::put_statements(syntax, entry::POSITION, position.applied.0, position)?,

@@ -17,6 +17,7 @@ use pyql_types::id::Index;
 use super::managed::ReadableTables;
 use super::repair;
 use super::writer::Writer;
+use crate::drift;
 use crate::engine::Connection;
 use crate::fingerprint::stored_shapes;
 use crate::keyless;
@@ -38,6 +39,7 @@ impl Writer {
         (self.altering, self.lost_shapes) = Default::default();
         self.begin_copy(&schema, permit).await?;
         self.save_readable(copy, saver).await?;
+        let pending = drift::pending(self.connection()).await?;
         self.redefine(copy, permit, saver).await?;
         self.tables.use_schema(&schema);
         self.survey(true).await?;
@@ -69,6 +71,9 @@ impl Writer {
         self.finish_mirrored(&schema).await?;
         let stored = self.storing(&schema).await?;
         self.update_readable().await?;
+        if let Some(pending) = pending {
+            drift::note_own(self.connection(), &pending).await?;
+        }
         let statements = [
             stored,
             state::put_statements(syntax, entry::POSITION, position.applied.0, &position)?,
@@ -108,11 +113,6 @@ impl Writer {
             .filter(|id| schema.table(**id).is_none());
         let clearing: Vec<_> = dropped.map(|id| KeylessChange::Clear(*id)).collect();
         keyless::change(self.connection(), &clearing).await?;
-        if stored.version != schema.version {
-            // The objects that it replaces must not be taken for direct changes.
-            let removal = state::removal(self.connection().syntax(), entry::VERSIONS);
-            self.connection().run(&removal).await?;
-        }
         self.connection().plan_for_scans().await?;
         self.mirroring.is_unfinished = true;
         self.mirror()?

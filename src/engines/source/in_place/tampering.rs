@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Result;
 use pyql_engine::StorageError;
 
 use super::referenced;
 use super::tables::shapes;
 use super::writer::Writer;
+use crate::engine::Connection;
 use crate::fingerprint::stored_shapes;
 use crate::ownership;
 use crate::suspend::unaltered;
@@ -17,8 +19,41 @@ use crate::suspend::unaltered;
 const SHAPE_PERIOD: Duration = Duration::from_secs(1);
 const SHAPE_PAUSE_FACTOR: u32 = 50;
 
+/// Fails if another program has changed the columns of a table, or removed its write fence. Returns the
+/// schema with the tables that were checked.
+pub(crate) async fn check_tables(
+    connection: &mut dyn Connection,
+    schema: &Schema,
+) -> Result<Schema> {
+    let schema = unaltered(connection, schema).await?;
+    let is_fenced = connection.missing_triggers(&schema).await?.is_empty();
+    if !is_fenced {
+        // A table that was replaced needs other advice than a fence that was damaged.
+        ownership::check_tables(connection, &schema).await?;
+    }
+
+    // Changed columns are reported before a damaged fence, since that error can name the table.
+    let stored = stored_shapes(connection).await?;
+    let found = shapes(&schema, &connection.layouts(&schema).await?)?;
+    if let Some(table) = schema
+        .tables
+        .values()
+        .find(|table| stored.get(&table.id) != found.get(&table.id))
+    {
+        return Err(StorageError::tampered(format!(
+            "the columns of table {} were changed",
+            table.flat_name()
+        )));
+    }
+    if !is_fenced {
+        return Err(StorageError::tampered("a table has lost its guard"));
+    }
+
+    Ok(schema)
+}
+
 impl Writer {
-    /// Fails if another program has changed the columns of a table, or removed its write fence.
+    /// Runs [`check_tables`] if that is due.
     pub(super) async fn check_shapes(&mut self) -> Result<()> {
         // The check is too slow to precede every transaction.
         let began = self.runtime.now();
@@ -26,33 +61,7 @@ impl Writer {
             return Ok(());
         }
 
-        let schema = unaltered(&mut *self.tables.connection, &self.tables.present).await?;
-        let is_fenced = self
-            .connection()
-            .missing_triggers(&schema)
-            .await?
-            .is_empty();
-        if !is_fenced {
-            // A table that was replaced needs other advice than a fence that was damaged.
-            ownership::check_tables(self.connection(), &schema).await?;
-        }
-
-        // Changed columns are reported before a damaged fence, since that error can name the table.
-        let stored = stored_shapes(self.connection()).await?;
-        let found = shapes(&schema, &self.connection().layouts(&schema).await?)?;
-        if let Some(table) = schema
-            .tables
-            .values()
-            .find(|table| stored.get(&table.id) != found.get(&table.id))
-        {
-            return Err(StorageError::tampered(format!(
-                "the columns of table {} were changed",
-                table.flat_name()
-            )));
-        }
-        if !is_fenced {
-            return Err(StorageError::tampered("a table has lost its guard"));
-        }
+        let schema = check_tables(&mut *self.tables.connection, &self.tables.present).await?;
 
         // The owner may also have added foreign keys or changed readable tables, which is no
         // failure. A mirror takes its rows despite such keys.

@@ -26,7 +26,7 @@ use pyql_types::id::{ClusterId, Index, TableId};
 use pyql_types::write::Write;
 use pyql_types::{Row, Type, Value};
 
-use super::alter::{SchemaEntry, is_made_in_place, lost_shapes};
+use super::alter::{Maker, SchemaEntry, is_made_in_place, lost_shapes};
 use super::batch::{Batch, OwnTables};
 use super::key_changes::KeyChanges;
 use super::managed::{ManagedChange, ReadableTables};
@@ -56,8 +56,8 @@ pub(super) struct Writer {
     /// Whether the [marker](super::unlogged) has lost its row.
     pub(super) lacks_unlogged: bool,
     pub(super) altering: SchemaEntry,
-    /// The oids of the objects that the open schema entry has defined.
-    redefined: BTreeSet<u32>,
+    /// The direct changes from before the schema entries of the open transaction, if it has made any.
+    pending: Option<drift::Pending>,
     /// When the source's definitions are checked next.
     pub(super) shapes_due: Instant,
     /// The shapes that the open schema entry must keep, so that the next check fails.
@@ -91,7 +91,7 @@ impl Writer {
             runtime: runtime.clone(),
             lacks_unlogged: false,
             altering: SchemaEntry::default(),
-            redefined: BTreeSet::new(),
+            pending: None,
             shapes_due: runtime.now(),
             lost_shapes: BTreeMap::new(),
             outside_keys: Vec::new(),
@@ -107,19 +107,6 @@ impl Writer {
 
     pub(super) fn connection(&mut self) -> &mut dyn Connection {
         &mut *self.tables.connection
-    }
-
-    async fn record_versions(&mut self) -> Result<()> {
-        if self.tables.is_mirror {
-            return Ok(());
-        }
-        let redefined = std::mem::take(&mut self.redefined);
-        drift::record(
-            &mut *self.tables.connection,
-            &self.tables.adopted,
-            &redefined,
-        )
-        .await
     }
 
     /// See [`crate::engine::Catalog::survey`].
@@ -314,7 +301,16 @@ impl Writer {
     /// already. The hidden table of the import's progress is not the user's at all.
     fn skips_rows_of(&self, table: TableId) -> bool {
         let schema = &self.tables.schema;
-        self.altering.is_reimport && stores_rows(schema, table) || schema.is_progress_table(table.0)
+        self.altering.maker == Maker::Reimport && stores_rows(schema, table)
+            || schema.is_progress_table(table.0)
+    }
+
+    /// The layout of a table, unless the source has the rows of the open entry already.
+    async fn written_layout(&mut self, table: &Table) -> Result<Option<Arc<Layout>>> {
+        if self.altering.finds_filled(table.id) {
+            return Ok(None);
+        }
+        self.tables.layout(table).await
     }
 
     /// Queues the changes of a table, unless they must be written `at_once` or need answers in between.
@@ -354,7 +350,7 @@ impl Writer {
         }
 
         // The source stores no rows for a partitioned table, and fills a materialized view itself.
-        let Some(layout) = self.tables.layout(table).await? else {
+        let Some(layout) = self.written_layout(table).await? else {
             return Ok(());
         };
 
@@ -493,8 +489,11 @@ impl WriteConnection for Writer {
         self.is_unfinished = true;
         self.follow_marker().await?;
         self.survey(false).await?;
-        self.redefined.clear();
-        self.record_versions().await?;
+        if let Err(error) = drift::begin_watching(self.connection()).await {
+            // The leader's next look tries again.
+            tracing::debug!(%error, "the source's definitions are not watched yet");
+            self.connection().run("ROLLBACK").await?;
+        }
         Ok(Some((position, schema)))
     }
 
@@ -570,7 +569,7 @@ impl WriteConnection for Writer {
     }
 
     async fn begin(&mut self, applied: Index) -> Result<()> {
-        self.altering = SchemaEntry::default();
+        (self.altering, self.pending) = Default::default();
         self.forget_transaction();
         self.check_shapes().await?;
         self.finish_changes().await?;
@@ -594,6 +593,9 @@ impl WriteConnection for Writer {
             else {
                 continue;
             };
+            if self.altering.finds_filled(request.table.id) {
+                continue;
+            }
             let search = Search {
                 positions,
                 values: request.values,
@@ -695,6 +697,9 @@ impl WriteConnection for Writer {
         self.connection().plan_for_scans().await?;
         self.altering = SchemaEntry::begin(&mut self.tables, before, steps).await?;
         self.lost_shapes = lost_shapes(&mut self.tables).await?;
+        if self.altering.maker == Maker::Pyql && self.pending.is_none() {
+            self.pending = drift::pending(self.connection()).await?;
+        }
         self.begin_migrations(before, steps).await
     }
 
@@ -715,7 +720,6 @@ impl WriteConnection for Writer {
             self.change_managed(change, schemas).await?;
         } else {
             self.altering.end_mirrored(&mut self.tables).await?;
-            self.redefined.extend(drift::redefined(before, change));
             self.altering
                 .change(&mut self.tables, change, schemas)
                 .await?;
@@ -730,7 +734,7 @@ impl WriteConnection for Writer {
         self.flush().await?;
         let altering = std::mem::take(&mut self.altering);
         if !self.tables.is_mirror {
-            self.survey(altering.is_reimport).await?;
+            self.survey(altering.maker == Maker::Reimport).await?;
             altering.end(&mut self.tables, after).await?;
             self.end_migrations().await?;
         }
@@ -759,7 +763,9 @@ impl WriteConnection for Writer {
             sql.push_str(&self.sequences.forget_dropped(syntax, schema));
             self.connection().run(&sql).await?;
             self.update_readable().await?;
-            self.record_versions().await?;
+            if let Some(pending) = self.pending.take() {
+                drift::note_own(self.connection(), &pending).await?;
+            }
             self.connection().exclude_other_roles(schema).await?;
         }
 

@@ -13,7 +13,7 @@ use pyql_base::runtime::Instant;
 use pyql_catalog::consent::Consent;
 use pyql_catalog::source::{CutoverOptions, Phase, Source};
 use pyql_catalog::{ReplicaState, SequenceValue};
-use pyql_engine::source::message::{Counter, SourceError};
+use pyql_engine::source::message::{Counter, DirectChanges, SourceError};
 use pyql_manager::source::{Order, Reply};
 use pyql_manager::{GroupHandle, GroupServices};
 use pyql_replication::{originals, source_definitions};
@@ -44,7 +44,8 @@ const ANSWERED_FAILURES_MAX: u32 = 3;
 /// The number of times that an order is begun again because definitions have changed.
 const REPEATS_MAX: u32 = 8;
 
-/// The interval at which a source that is a replica gets the positions of sequences.
+/// The interval at which a source that is a replica gets the positions of sequences, and is asked for
+/// its direct changes.
 const COUNTERS_PAUSE: Duration = Duration::from_secs(2);
 
 /// The interval at which unchanged replicas that did not qualify for native mode are examined again.
@@ -93,7 +94,8 @@ struct Driver {
     /// Shared with a verification that runs.
     verifying: Arc<()>,
     told_counters: BTreeMap<uuid::Uuid, Vec<(Counter, SequenceValue)>>,
-    drift: BTreeMap<uuid::Uuid, sources::Drift>,
+    /// The direct changes of each source that were last attempted.
+    drift: BTreeMap<uuid::Uuid, Option<DirectChanges>>,
     /// How the last attempt to accept direct changes of the source has ended; `None` before the first.
     acceptance: Option<Result<()>>,
     /// Whether the only replica has failed at the last look.
@@ -260,10 +262,12 @@ impl Driver {
 
     async fn serve(&mut self, source: &Source) -> Result<()> {
         self.migration.settle().await?;
+        // A new role must lose the grants of its namesake before it can log in.
+        let changed = self.follow_drift(source).await;
         self.follow_logins().await;
         self.save_originals().await?;
         source_definitions::save(&self.migration.site.cluster).await;
-        let changed = self.tend(source).await?;
+        self.tend(source).await?;
         let refusal = self.acceptance.clone().and_then(Result::err);
         self.show_error(refusal.or(changed).or(self.logins_failure.clone()).as_ref());
         Ok(())

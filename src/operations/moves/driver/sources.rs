@@ -4,12 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::error::{Error, SqlState};
-use pyql_base::runtime::Instant;
 use pyql_catalog::source::{Phase, Source};
 use pyql_catalog::{EngineKind, ReplicaState};
 use pyql_engine::source::message::{SourceError, SwitchStep};
 use pyql_manager::source::{Order, Reply};
-use pyql_types::id::SchemaVersion;
 use uuid::Uuid;
 
 use super::{AUTOMATIC_FAILURES_MAX, COUNTERS_PAUSE, Driver};
@@ -24,16 +22,6 @@ const ARRIVAL_POLL: Duration = Duration::from_millis(100);
 /// The interval at which a source is asked for its logins.
 const LOGINS_PAUSE: Duration = Duration::from_secs(5);
 
-/// The factor by which the pause after a search for direct changes is longer than the search.
-const DRIFT_PAUSE_FACTOR: u32 = 50;
-
-/// The result of the last search for direct changes of a source's definitions.
-pub(super) struct Drift {
-    found: Option<Failure>,
-    schema: SchemaVersion,
-    valid_until: Instant,
-}
-
 impl Driver {
     fn sources(&self) -> Result<Vec<Arc<Source>>> {
         Ok(self.migration.site.schema()?.sources().cloned().collect())
@@ -42,15 +30,16 @@ impl Driver {
     /// The step of a data cluster whose objects do not all come from one source.
     pub(super) async fn step_shared(&mut self) -> Result<Duration> {
         Box::pin(self.accept_direct_changes()).await?;
+        let mut changed = None;
+        for source in self.sources()? {
+            changed = changed.or(self.follow_drift(&source).await);
+        }
         self.follow_logins().await;
         let sources = self.sources()?;
         self.told_counters
             .retain(|id, _| sources.iter().any(|source| source.database == *id));
-        let mut changed = self
-            .acceptance
-            .clone()
-            .and_then(Result::err)
-            .or(self.logins_failure.clone());
+        let refusal = self.acceptance.clone().and_then(Result::err);
+        let changed = refusal.or(self.logins_failure.clone()).or(changed);
         for source in &sources {
             if self.migration.replica_state(source)?.is_none() {
                 if source.share.arrival.is_some() {
@@ -63,7 +52,7 @@ impl Driver {
                 return Ok(Duration::ZERO);
             }
             // One that does not answer must not hold up the others.
-            changed = changed.or(self.tend(source).await.ok().flatten());
+            let _ = self.tend(source).await;
         }
         let Some(source) = sources.iter().find(|source| source.share.arrival.is_some()) else {
             self.show_error(changed.as_ref());
@@ -95,14 +84,13 @@ impl Driver {
     }
 
     /// Keeps the sequences of a PostgreSQL source near those of the data cluster, in case that is lost.
-    /// The other engines raise their counters with the rows. Returns a report on definitions of other
-    /// programs. The replica's own tables are then intact, so it stays in sync.
-    pub(super) async fn tend(&mut self, source: &Source) -> Result<Option<Failure>> {
+    /// The other engines raise their counters with the rows.
+    pub(super) async fn tend(&mut self, source: &Source) -> Result<()> {
         let migration = self.migration.of(source.database);
         if migration.replica_state(source)? != Some(ReplicaState::InSync) {
             self.told_counters.remove(&source.database);
             Box::pin(migration.refill_if_allowed()).await?;
-            return Ok(None);
+            return Ok(());
         }
         migration.manager.joins.list_replicas_in_source().await?;
         if let Err(failure) = Box::pin(migration.note_published()).await {
@@ -118,28 +106,31 @@ impl Driver {
                 .await?;
             *told = counters;
         }
-        let has_only_tables = schema.partitioning.is_empty()
-            && schema.views.is_empty()
-            && schema.routines.is_empty()
-            && schema.types.is_empty();
-        if has_only_tables || agent.0.engine() != EngineKind::Postgres {
-            return Ok(None);
+        Ok(())
+    }
+
+    /// Follows the direct changes of a source's catalog. Returns what the operator has to know of them.
+    pub(super) async fn follow_drift(&mut self, source: &Source) -> Option<Failure> {
+        let migration = self.migration.of(source.database);
+        let attempted = self.drift.entry(source.database).or_default();
+        let followed = Box::pin(migration.follow_drift(attempted)).await;
+        let source = migration.site.source().ok()?;
+        match followed {
+            Ok(true) => self.logins_asked = None,
+            Ok(false) => {}
+            Err(failure) if failure.is_lasting() => {
+                let reason = failure.reason();
+                return Some(Failure::refused(format!(
+                    "the direct changes of the source are not followed: {reason}"
+                )));
+            }
+            Err(failure) => tracing::debug!(
+                reason = failure.reason(),
+                "the direct changes of the source were not followed"
+            ),
         }
-        let began = migration.now();
-        self.drift
-            .retain(|_, drift| drift.schema == schema.version && began < drift.valid_until);
-        if let Some(known) = self.drift.get(&source.database) {
-            return Ok(known.found.clone());
-        }
-        let found = agent.check_drift().await.err();
-        let now = migration.now();
-        let drift = Drift {
-            found: found.clone(),
-            schema: schema.version,
-            valid_until: now + now.since(began) * DRIFT_PAUSE_FACTOR,
-        };
-        self.drift.insert(source.database, drift);
-        Ok(found)
+        let unimported = source.carried.unimported.values().next();
+        unimported.map(|change| Failure::refused(change.reason.clone()))
     }
 
     /// Follows the passwords of the first source, if that is due. While it is out of sync, the roles stay
