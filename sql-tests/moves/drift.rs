@@ -290,6 +290,53 @@ async fn definitions() {
     shop.assert_undisturbed().await;
 }
 
+/// Each column is added while rows are inserted, which get its default from the source alone.
+async fn columns() {
+    let script =
+        format!("{PARTITIONED}; INSERT INTO events VALUES (0); INSERT INTO visits VALUES (0), (0)");
+    let shop = Shop::start(&script).await;
+    let insert = "INSERT INTO events (day) VALUES (0); INSERT INTO visits (day) VALUES (0)";
+    for (name, change) in [
+        (
+            "plain",
+            "ALTER TABLE {} ADD plain text; GRANT SELECT (plain) ON {} TO clerk",
+        ),
+        (
+            "fixed",
+            "ALTER TABLE {} ADD fixed varchar(9) NOT NULL DEFAULT 'it''s'",
+        ),
+        (
+            "later",
+            "ALTER TABLE {} ADD later int DEFAULT 1; ALTER TABLE {} ALTER later SET DEFAULT 2",
+        ),
+        (
+            "drawn",
+            "CREATE TYPE of_{} AS ENUM ('a'); ALTER TABLE {} ADD tag of_{}, ADD drawn float8 NOT NULL DEFAULT random()",
+        ),
+    ] {
+        let both = ["events", "visits"].map(|table| change.replace("{}", table));
+        directly(&shop.source, &both.join("; ")).await;
+        run(&shop.client, insert).await;
+        let both = format!("SELECT events.{name}, visits.{name} FROM events, visits LIMIT 0");
+        becomes(&shop.client, &both, "").await;
+        run(&shop.client, insert).await;
+    }
+    run(
+        &shop.client,
+        "UPDATE visits SET n = later; UPDATE events SET note = fixed",
+    )
+    .await;
+    for table in ["events", "visits"] {
+        let rows = format!("SELECT t::text FROM {table} t ORDER BY drawn");
+        let expected = directly(&shop.source, &rows).await;
+        assert_eq!(directly(&shop.mirror, &rows).await, expected);
+        assert_eq!(answer(&shop.client, &rows).await, expected);
+    }
+    let may = "SELECT has_column_privilege('clerk', 'events', 'plain', 'SELECT')";
+    assert_eq!(answer(&shop.client, may).await, "t");
+    shop.assert_undisturbed().await;
+}
+
 /// `events` has a primary key, and `visits` has none.
 const PARTITIONED: &str = "CREATE TABLE events (day int, id serial, note text DEFAULT 'x', PRIMARY KEY (day, id)) PARTITION BY LIST (day);
     CREATE INDEX ON events (note); CREATE TABLE visits (day int, n int) PARTITION BY LIST (day);
@@ -386,6 +433,7 @@ tests! {
     #![ignore = "run by ./test"]
     direct_changes_of_privileges_and_roles_are_followed: privileges().await,
     direct_changes_of_definitions_are_followed: definitions().await,
+    directly_added_columns_are_followed_beside_a_mirror: columns().await,
     job_creates_partitions_directly_under_load: partitions().await,
     directly_created_children_reach_embedded_replicas: children_after_a_cutover().await,
 }

@@ -122,6 +122,7 @@ async fn privileges_stay() {
             "",
         ),
         ("test", "SELECT count(*) FROM items, notes", "0"),
+        ("idle", "ALTER ROLE idle PASSWORD 'only-in-pyql'", "0A000"),
         ("test", "SHOW is_superuser", "off"),
         ("test", "CREATE ROLE other SUPERUSER", "42501"),
     ] {

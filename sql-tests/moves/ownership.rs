@@ -226,7 +226,14 @@ pub(crate) async fn cascade_in_a_mirror(kind: Kind) {
 /// A repair leaves the owner's column in place, so the tables are not equal.
 async fn added_column_is_reported(moved: &Move, client: &Client) {
     let mut owner = moved.direct().await;
-    owner.run("ALTER TABLE users ADD extra int").await;
+    if moved.kind == Kind::Postgres {
+        // An ordinary column would be followed.
+        owner
+            .run("ALTER TABLE users ADD extra int GENERATED ALWAYS AS IDENTITY")
+            .await;
+    } else {
+        owner.run("ALTER TABLE users ADD extra int").await;
+    }
     becomes(client, STATE, "quarantined").await;
     moved.step(&["repair"]).expect("the rows are repaired");
     refused(moved.step(&["verify"]), "column extra of table users");

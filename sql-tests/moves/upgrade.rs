@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::direct::Direct;
 use super::proxy::{Server, directly};
-use super::{FOLLOW, Kind, Move, PHASE, STATE, output, refused};
+use super::{FOLLOW, Kind, Move, PHASE, STATE, failure, output, refused};
 use crate::cluster::upgrades::{
     assert_no_divergence, oldest_program, previous_program, release_of,
 };
@@ -600,13 +600,21 @@ async fn proxy_of(program: &str, engine: Engine, of_mirror: Option<Engine>) {
     assert_undisturbed(&client, &oids).await;
 
     directly(&source, CHANGE_VIEW).await;
-    let shown = "SELECT pg_get_viewdef('cheap') LIKE '%> 9%'";
-    becomes(&client, shown, "t").await;
+    if engine == Engine::Postgres {
+        let shown = "SELECT pg_get_viewdef('cheap') LIKE '%> 9%'";
+        becomes(&client, shown, "t").await;
+    } else {
+        eventually("the changed view is reported", async || {
+            let verified = failure(&client, "CALL pyql.verify()").await;
+            verified.is_err_and(|error| error.contains("cheap"))
+        })
+        .await;
+    }
     directly(&source, "ALTER TABLE notes ADD extra int").await;
-    if has_mirror {
+    if has_mirror && engine != Engine::Postgres {
         becomes(&client, STATE, "quarantined").await;
     } else {
-        // The only replica is imported again, but not its unchanged objects.
+        // The column is imported, but not the unchanged objects.
         becomes(&client, "SELECT count(extra) FROM notes", "0").await;
         becomes(&client, OIDS, &oids).await;
     }

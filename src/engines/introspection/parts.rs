@@ -53,6 +53,17 @@ pub enum PartKind {
         /// The statement that adds it, unless its subject is replaced for that.
         adding: Option<String>,
     },
+    /// A column of a table, unless it is generated or an identity.
+    Column {
+        /// The statement that adds it, up to its constraints. `None` if it comes with that of a parent.
+        adding: Option<String>,
+        /// The constant that all rows have if the column was just added, if the catalog tells that.
+        fill: Option<String>,
+        /// `NOT NULL`.
+        is_not_null: bool,
+    },
+    /// The file of a table, which is another after all its rows were rewritten.
+    File,
     /// The rows of a materialized view.
     Rows,
     /// The name of the subject's owner.

@@ -199,7 +199,7 @@ pub(crate) async fn look(
     let (changes, _) = differences(connection).await?;
     if !changes.is_empty() && changes != last {
         let adopted = stored_schema(connection).await?;
-        check_tables(connection, &adopted).await?;
+        check_tables(connection, &adopted, &adopted).await?;
     }
     connection.run("ROLLBACK").await?;
     Ok(DirectChanges { schema, changes })
@@ -327,6 +327,23 @@ pub(crate) async fn detached(
     Ok(tables
         .filter(|id| is_loose(id) || schema.ancestry(*id).iter().any(is_loose))
         .collect())
+}
+
+/// The adopted tables that have only got more columns, and wait for the entry that follows this. A source
+/// without other replicas is [suspended](crate::suspend) instead, which never copies rows.
+pub(crate) async fn grown(
+    connection: &mut dyn Connection,
+    adopted: &Schema,
+    shapes: &BTreeMap<TableId, u64>,
+) -> Result<BTreeSet<TableId>> {
+    if connection.watch().is_none() {
+        return Ok(BTreeSet::new());
+    }
+    let others = state::get::<Vec<(uuid::Uuid, String)>>(connection, entry::REPLICAS).await?;
+    if others.is_none_or(|(_, others)| others.is_empty()) {
+        return Ok(BTreeSet::new());
+    }
+    watch(connection)?.grown_tables(adopted, shapes).await
 }
 
 /// Describes a column that only the source has, with the way out.

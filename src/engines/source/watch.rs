@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Result;
 use pyql_introspection::parts::Part;
 use pyql_macros::boxed_async;
+use pyql_types::id::TableId;
 
 /// The number of groups into which parts are divided by the remainder of their [home](Part::home).
 /// Only the groups that have changed are read and stored.
@@ -36,6 +38,14 @@ pub trait Watch: Send {
 
     /// Lists the groups in which the sum of the [digests](Part::digest) is not the one in `sums`.
     async fn changed_groups(&mut self, sums: &[i64]) -> Result<BTreeMap<u32, Vec<WrittenPart>>>;
+
+    /// The tables that would have their [shape](crate::layout::Layout::shape) in `shapes` without some last
+    /// [columns](pyql_introspection::parts::PartKind::Column). It needs no transaction.
+    async fn grown_tables(
+        &mut self,
+        schema: &Schema,
+        shapes: &BTreeMap<TableId, u64>,
+    ) -> Result<BTreeSet<TableId>>;
 
     /// Finds the open transaction among recent `writers`, and lists its locks.
     async fn own_traces(&mut self, writers: &BTreeSet<u32>) -> Result<OwnTraces>;

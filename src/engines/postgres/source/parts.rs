@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
 use pyql_catalog::privilege::{Kind, Privileges};
+use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Result;
 use pyql_introspection::access::Target;
 use pyql_introspection::parts::{GrantPart, Part, PartKind};
@@ -11,6 +12,7 @@ use pyql_macros::boxed_async;
 use pyql_source::engine::Queries;
 use pyql_source::state;
 use pyql_source::watch::{GROUPS, OwnTraces, Watch, WrittenPart};
+use pyql_types::id::TableId;
 use pyql_types::name::joined;
 
 use super::connection::{SourceConnection, text};
@@ -151,6 +153,14 @@ impl Watch for SourceConnection {
         Ok(groups)
     }
 
+    async fn grown_tables(
+        &mut self,
+        schema: &Schema,
+        shapes: &BTreeMap<TableId, u64>,
+    ) -> Result<BTreeSet<TableId>> {
+        super::layouts::grown(self, schema, shapes).await
+    }
+
     async fn own_traces(&mut self, writers: &BTreeSet<u32>) -> Result<OwnTraces> {
         // A subtransaction has a later id. No other transaction that is in progress has visible rows.
         let sql = format!(
@@ -193,7 +203,6 @@ fn written_part(row: ListedPart, is_silent: bool, has_maintain: bool) -> Option<
         second,
         third,
     ] = row;
-    let given = |text: String| Some(text).filter(|text| !text.is_empty());
     let kinds = [Kind::Table, Kind::Sequence, Kind::Routine, Kind::Namespace];
     let future = kinds
         .into_iter()
@@ -203,33 +212,7 @@ fn written_part(row: ListedPart, is_silent: bool, has_maintain: bool) -> Option<
         (None, Some(space)) if word != "default grant" => Target::Relation(space, name),
         (None, _) => Target::Other(name),
     };
-    let kind = match word.as_str() {
-        "table" => PartKind::Table(given(first).map(|space| Target::Relation(space, second))),
-        "object" => PartKind::Object(first, second),
-        "rule" => PartKind::Rule,
-        "silenced" if is_silent => PartKind::Rule,
-        "silenced" | "enforced" => PartKind::Enforced,
-        "policy" => PartKind::Policy,
-        "property" => PartKind::Property(first),
-        "member" => PartKind::Member {
-            name: first,
-            renaming: second,
-            adding: given(third),
-        },
-        "rows" => PartKind::Rows,
-        "owner" => PartKind::Owner(first),
-        "role" => PartKind::Role(first),
-        _ => {
-            let granted = third.split(' ').map(|word| word.trim_end_matches('*'));
-            let grantable = third.split(' ').filter_map(|word| word.strip_suffix('*'));
-            PartKind::Grant(GrantPart {
-                grantee: given(first),
-                grantor: given(second),
-                privileges: privileges(granted, has_maintain),
-                options: privileges(grantable, has_maintain),
-            })
-        }
-    };
+    let kind = part_kind(&word, [first, second, third], is_silent, has_maintain);
     let part = Part {
         id,
         home: home.parse().ok()?,
@@ -243,6 +226,51 @@ fn written_part(row: ListedPart, is_silent: bool, has_maintain: bool) -> Option<
     };
     let writer = writer.parse().unwrap_or(0);
     Some(WrittenPart { part, writer })
+}
+
+fn given(text: String) -> Option<String> {
+    Some(text).filter(|text| !text.is_empty())
+}
+
+fn part_kind(
+    word: &str,
+    [first, second, third]: [String; 3],
+    is_silent: bool,
+    has_maintain: bool,
+) -> PartKind {
+    match word {
+        "table" => PartKind::Table(given(first).map(|space| Target::Relation(space, second))),
+        "object" => PartKind::Object(first, second),
+        "rule" => PartKind::Rule,
+        "silenced" if is_silent => PartKind::Rule,
+        "silenced" | "enforced" => PartKind::Enforced,
+        "policy" => PartKind::Policy,
+        "property" => PartKind::Property(first),
+        "member" => PartKind::Member {
+            name: first,
+            renaming: second,
+            adding: given(third),
+        },
+        "column" => PartKind::Column {
+            adding: given(first),
+            fill: given(second),
+            is_not_null: third == "true",
+        },
+        "file" => PartKind::File,
+        "rows" => PartKind::Rows,
+        "owner" => PartKind::Owner(first),
+        "role" => PartKind::Role(first),
+        _ => {
+            let granted = third.split(' ').map(|word| word.trim_end_matches('*'));
+            let grantable = third.split(' ').filter_map(|word| word.strip_suffix('*'));
+            PartKind::Grant(GrantPart {
+                grantee: given(first),
+                grantor: given(second),
+                privileges: privileges(granted, has_maintain),
+                options: privileges(grantable, has_maintain),
+            })
+        }
+    }
 }
 
 /// In a server without MAINTAIN, the other privileges on a table are all that it has.

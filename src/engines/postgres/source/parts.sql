@@ -74,6 +74,23 @@ parts (home, place, detail, writer, kind, space, name, field, object, removal, b
         format('ALTER TABLE ONLY %s ALTER %I DROP DEFAULT', qualified, attname), adbin::text, NULL, NULL, NULL
     FROM pg_attrdef d JOIN relations c ON c.oid = adrelid JOIN pg_attribute ON attrelid = adrelid AND attnum = adnum AND attgenerated = ''
     UNION ALL
+    -- The rows from before a column have its missing value, and those that pyql has inserted since have its default.
+    SELECT c.oid, concat('column', c.oid, '.', lpad(attnum::text, 4, '0')), 'column', a.xmin, 'column', space, name, attname::text,
+        format('column %s of table %s', attname, flat), NULL, '',
+        CASE WHEN attinhcount = 0 THEN format('ALTER TABLE %s ADD COLUMN %I %s%s', qualified, attname, format_type(atttypid, atttypmod),
+            (SELECT format(' COLLATE %s.%I', collnamespace::regnamespace, collname) FROM pg_collation WHERE oid = attcollation AND oid <> t.typcollation)) END,
+        CASE WHEN NOT atthasmissing THEN CASE WHEN NOT atthasdef AND NOT attnotnull AND t.typdefaultbin IS NULL THEN 'NULL' END
+            WHEN NOT atthasdef AND attnotnull AND t.typdefaultbin IS NULL OR EXISTS (SELECT FROM pg_attrdef WHERE adrelid = c.oid AND adnum = attnum
+                AND regexp_replace(CASE WHEN adrelid = c.oid AND adnum = attnum THEN pg_get_expr(adbin, 0) END, '::[][[:alnum:] ._"]+$', '')
+                    IN (missing, quote_literal(missing), CASE WHEN atttypid = 'bool'::regtype THEN CASE missing WHEN 't' THEN 'true' ELSE 'false' END END))
+            THEN quote_literal(missing) END,
+        attnotnull::text
+    FROM pg_attribute a JOIN relations c ON c.oid = attrelid JOIN pg_type t ON t.oid = atttypid, LATERAL (SELECT array_to_string(attmissingval, '')) AS m (missing)
+    WHERE attnum > 0 AND NOT attisdropped AND attgenerated = '' AND attidentity = '' AND relkind IN ('r', 'p')
+    UNION ALL
+    SELECT oid, concat('class', oid), 'file', writer, 'file', space, name, NULL, concat('file of table ', flat), NULL, relfilenode::text, NULL, NULL, NULL
+    FROM relations WHERE relkind = 'r'
+    UNION ALL
     SELECT c.oid, concat('column', c.oid, '.', attnum), 'not null', a.xmin, 'enforced', space, name, attname::text,
         format('NOT NULL of column %s of table %s', attname, flat), format('ALTER TABLE %s ALTER %I DROP NOT NULL', qualified, attname), '', NULL, NULL, NULL
     FROM pg_attribute a JOIN relations c ON c.oid = attrelid WHERE attnotnull AND attnum > 0 AND NOT attisdropped AND relkind IN ('r', 'p') AND NOT relispartition

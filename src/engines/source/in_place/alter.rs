@@ -162,6 +162,8 @@ pub(super) struct SchemaEntry {
     drops: WaitingDrops,
     /// The tables that the entry has created so far.
     created: Vec<TableId>,
+    /// The tables to which it has added columns.
+    grown: Vec<TableId>,
     /// Whether [`SchemaEntry::end_mirrored`] has something to do.
     has_due_parts: bool,
     pub(super) maker: Maker,
@@ -229,9 +231,9 @@ impl SchemaEntry {
         self.created.contains(&table)
     }
 
-    /// Whether the log takes a table for new and empty, although the source has its rows already.
+    /// Whether the log takes a table for empty, although the source has its rows already.
     pub(super) fn finds_filled(&self, table: TableId) -> bool {
-        self.maker == Maker::Followed && self.has_created(table)
+        self.maker == Maker::Followed && (self.has_created(table) || self.grown.contains(&table))
     }
 
     /// Notes which rows of a table with an unfilled column a piece expects.
@@ -347,8 +349,10 @@ impl SchemaEntry {
 
         // A new table needs its write fence. With transactional DDL, `end` adds it, and otherwise the migration has.
         let syntax = tables.connection.syntax();
-        if let SchemaChange::CreateTable(table) = change {
-            self.created.push(table.id);
+        match change {
+            SchemaChange::CreateTable(table) => self.created.push(table.id),
+            SchemaChange::AddColumn { table, .. } => self.grown.push(*table),
+            _ => {}
         }
         if is_migrated
             && self.maker == Maker::Reimport

@@ -24,6 +24,7 @@ const SHAPE_PAUSE_FACTOR: u32 = 50;
 pub(crate) async fn check_tables(
     connection: &mut dyn Connection,
     schema: &Schema,
+    adopted: &Schema,
 ) -> Result<Schema> {
     let schema = unaltered(connection, schema).await?;
     let is_fenced = connection.missing_triggers(&schema).await?.is_empty();
@@ -35,11 +36,13 @@ pub(crate) async fn check_tables(
     // Changed columns are reported before a damaged fence, since that error can name the table.
     let stored = stored_shapes(connection).await?;
     let found = shapes(&schema, &connection.layouts(&schema).await?)?;
-    if let Some(table) = schema
-        .tables
-        .values()
-        .find(|table| stored.get(&table.id) != found.get(&table.id))
-    {
+    let mut changed: Vec<_> = schema.tables.values().collect();
+    changed.retain(|table| stored.get(&table.id) != found.get(&table.id));
+    if !changed.is_empty() {
+        let grown = crate::drift::grown(connection, adopted, &stored).await?;
+        changed.retain(|table| !grown.contains(&table.id));
+    }
+    if let Some(table) = changed.first() {
         return Err(StorageError::tampered(format!(
             "the columns of table {} were changed",
             table.flat_name()
@@ -61,7 +64,9 @@ impl Writer {
             return Ok(());
         }
 
-        let schema = check_tables(&mut *self.tables.connection, &self.tables.present).await?;
+        let tables = &mut self.tables;
+        let schema =
+            check_tables(&mut *tables.connection, &tables.present, &tables.adopted).await?;
 
         // The owner may also have added foreign keys or changed readable tables, which is no
         // failure. A mirror takes its rows despite such keys.

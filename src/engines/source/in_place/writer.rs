@@ -307,7 +307,7 @@ impl Writer {
 
     /// The layout of a table, unless the source has the rows of the open entry already.
     async fn written_layout(&mut self, table: &Table) -> Result<Option<Arc<Layout>>> {
-        if self.altering.finds_filled(table.id) {
+        if self.altering.maker == Maker::Followed {
             return Ok(None);
         }
         self.tables.layout(table).await
@@ -733,6 +733,7 @@ impl WriteConnection for Writer {
     async fn end_steps(&mut self, after: &Schema) -> Result<()> {
         self.flush().await?;
         let altering = std::mem::take(&mut self.altering);
+        self.lost_shapes.retain(|id, _| !altering.finds_filled(*id));
         if !self.tables.is_mirror {
             self.survey(altering.maker == Maker::Reimport).await?;
             altering.end(&mut self.tables, after).await?;

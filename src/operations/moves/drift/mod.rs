@@ -5,6 +5,7 @@
 //! source only records that entry. A change that cannot be imported stays news, and keeps its object
 //! from being used.
 
+mod columns;
 mod redefine;
 mod selection;
 
@@ -146,8 +147,19 @@ impl Migration {
         work.source_mut().carried.unimported = unimported(&work, attempt);
         work.statements.skips_checks = true;
 
-        let mut refusals = carry::follow_access(&mut work, &roles, &open).await?;
-        refusals.extend(Box::pin(redefine::follow(&mut work, &roles, &open, definitions)).await?);
+        let mut refusals = Refusals::new();
+        let all: Vec<_> = attempt.found.changes.iter().collect();
+        let unfilled = Box::pin(columns::add(
+            &mut work,
+            [&open, &all],
+            definitions,
+            &mut refusals,
+        ))
+        .await?;
+        refusals.extend(carry::follow_access(&mut work, &roles, &open).await?);
+        let redefining =
+            redefine::follow(&mut work, &roles, &open, definitions, before.next_object);
+        refusals.extend(Box::pin(redefining).await?);
         if !refusals.is_empty() {
             return Ok(refusals);
         }
@@ -166,23 +178,30 @@ impl Migration {
         }
 
         let changed = (&*before, &refreshed);
+        work.progress.unloaded = unfilled.tables;
         work = Box::pin(self.bring_rows(work, attempt, seen, changed)).await?;
+        for sql in &unfilled.later {
+            work.statements.define(sql).await?;
+        }
         let mut share = earlier.share.clone();
         share.adopt((before.next_object, work.schema().next_object));
         work.source_mut().share = share;
         work.commit().await?;
-        let first = attempt.selected.first();
-        tracing::info!(
-            database = self.site.cluster.log.database(),
-            changes = attempt.selected.len(),
-            first = first.map(|change| change.part().object.as_str()),
-            "followed the source's catalog"
-        );
+        self.log_followed(&attempt.selected);
         Ok(refusals)
     }
 
+    fn log_followed(&self, changes: &[&PartChange]) {
+        tracing::info!(
+            database = self.site.cluster.log.database(),
+            changes = changes.len(),
+            first = changes.first().map(|change| change.part().object.as_str()),
+            "followed the source's catalog"
+        );
+    }
+
     /// Announces the entry to the source, which fences the new tables. Then copies their rows, those of
-    /// refreshed views, and the positions of new sequences.
+    /// the unloaded tables and of refreshed views, and the positions of new sequences.
     async fn bring_rows(
         &self,
         mut work: ImportTransaction,
@@ -197,11 +216,22 @@ impl Migration {
             table.is_some_and(|table| schema.table_named(table.namespace, &table.name).is_none())
         }));
         note_followed(attempt.agent, seen, Some([gained.clone(), given_up])).await?;
-        let tables = gained.tables.keys().copied();
-        work.progress.unloaded = tables.filter(|id| stores_rows(&schema, *id)).collect();
+        let mut tables: Vec<_> = work.progress.unloaded.iter().copied().collect();
+        tables.retain(|id| schema.table(*id).is_some());
+        if !tables.is_empty() {
+            work.statements.executor().truncate(&tables).await?;
+            // With the locks held, a source that is in sync has all writes to these tables.
+            if self.replica_state(&work.source)? != Some(ReplicaState::InSync) {
+                return Err(SourceError::Failed("it is not in sync".to_owned()).into());
+            }
+        }
+        tables.extend(gained.tables.keys().filter(|id| stores_rows(&schema, **id)));
+        work.progress.unloaded = tables.into_iter().collect();
         if !work.progress.unloaded.is_empty() {
+            let unloaded =
+                schema.with_relations(&|oid| work.progress.unloaded.contains(&TableId(oid)));
             // This snapshot leaves that of a verification open.
-            let snapshot = attempt.agent.view_snapshot(gained.clone()).await?;
+            let snapshot = attempt.agent.view_snapshot(Arc::new(unloaded)).await?;
             let link = &self.manager.source;
             let loaded = load::load(work, &snapshot, &attempt.definitions, link).await;
             snapshot.close().await;
@@ -253,7 +283,10 @@ fn unimported(work: &ImportTransaction, attempt: &Attempt<'_>) -> BTreeMap<u32, 
             part.object
         );
         let is_of_writes = matches!(part.kind, PartKind::Rule | PartKind::Enforced);
-        let lacks_rows = matches!(part.kind, PartKind::Table(_) | PartKind::Property(_));
+        let lacks_rows = matches!(
+            part.kind,
+            PartKind::Table(_) | PartKind::Column { .. } | PartKind::Property(_)
+        );
         for oid in oids {
             let id = TableId(oid);
             let is_table = schema.table(id).is_some() && !schema.views.contains_key(&id);

@@ -43,14 +43,29 @@ struct Task<'a> {
     needed_by: Option<&'a Part>,
 }
 
-/// Makes the changes of definitions. After a refusal, the transaction must not commit.
+/// Imports the objects that a statement names, and that the data cluster lacks.
+pub(super) async fn import_named(
+    work: &mut ImportTransaction,
+    definitions: &Definitions,
+    sql: &str,
+) -> Result<()> {
+    let mut tasks = vec![Task {
+        sql: sql.to_owned(),
+        needed_by: None,
+    }];
+    add_named(work, definitions, &mut tasks)?;
+    run_all(work, tasks.split_off(1)).await.map(drop)
+}
+
+/// Makes the changes of definitions, and gives privileges to the objects from the oid `first_new` on.
+/// After a refusal, the transaction must not commit.
 pub(super) async fn follow(
     work: &mut ImportTransaction,
     roles: &FollowedRoles,
     changes: &[&PartChange],
     definitions: &Definitions,
+    first_new: u32,
 ) -> Result<Refusals> {
-    let first_new = work.schema().next_object;
     let mut refusals = Refusals::new();
     let mut wanted = Vec::new();
     let mut tasks = Vec::new();
@@ -110,6 +125,7 @@ async fn clear<'a>(
     let old_kind = change.before().map(|old| &old.kind);
     match (&part.kind, change) {
         (PartKind::Rows | PartKind::Owner(_) | PartKind::Grant(_) | PartKind::Role(_), _) => {}
+        (PartKind::Column { .. } | PartKind::File, _) => {}
         (PartKind::Table(_), _) => return clear_table(work, change).await,
         (PartKind::Object(..), PartChange::Changed(old, _)) => {
             rename(work, old, part).await?;

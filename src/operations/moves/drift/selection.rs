@@ -42,13 +42,19 @@ pub(super) fn select<'a>(
     let added = real.iter().filter(|change| change.before().is_none());
     let added: BTreeSet<_> = added.map(|change| &change.part().object).collect();
 
+    let columns = new_columns(work, &real);
+
     let mut selected = tables(work, &real);
     for &change in &real {
         let part = change.part();
         let is_renewed = removed.contains(&part.object) && added.contains(&part.object);
         let concerns = match &part.kind {
-            PartKind::Table(_) => false,
+            PartKind::Table(_) | PartKind::File => false,
             _ if !part.is_subject() && whole.contains(&part.home) => false,
+            PartKind::Column { .. } => columns.contains(&(part.home, &part.column)),
+            PartKind::Rule | PartKind::Grant(_) if columns.contains(&(part.home, &part.column)) => {
+                true
+            }
             // The columns that draw from it were created again too, which the owner has to accept.
             PartKind::Object(..) if is_renewed && part.object.starts_with("sequence ") => false,
             PartKind::Object(..) if work.source.imported.contains_key(&part.object) => {
@@ -77,6 +83,24 @@ pub(super) fn select<'a>(
         selected.extend(concerns.then_some(change));
     }
     selected
+}
+
+/// The added columns that an adopted table lacks, each with the oid of its table in the source.
+fn new_columns<'a>(
+    work: &ImportTransaction,
+    changes: &[&'a PartChange],
+) -> BTreeSet<(u32, &'a Option<String>)> {
+    let mut columns = BTreeSet::new();
+    for &change in changes {
+        if let PartChange::Added(part) = change
+            && matches!(part.kind, PartKind::Column { .. })
+            && adopted(work, &part.subject).is_some()
+            && !has_subject(work, part)
+        {
+            columns.insert((part.home, &part.column));
+        }
+    }
+    columns
 }
 
 fn has_subject(work: &ImportTransaction, part: &Part) -> bool {
@@ -153,6 +177,7 @@ pub(super) fn tables_to_examine(
                 names.extend(part.object.strip_prefix("table ").map(str::to_owned));
             }
             PartKind::Object(..)
+            | PartKind::Column { .. }
             | PartKind::Rule
             | PartKind::Enforced
             | PartKind::Policy

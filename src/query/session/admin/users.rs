@@ -128,9 +128,10 @@ impl Administration<'_> {
                 .any(|source| source.carried.passwords.contains_key(&id))
         {
             let message = format!(
-                "the password of role \"{name}\" changes only in pyql, until it changes on the server: change it directly on the server instead"
+                "the password of role \"{name}\" is the server's, which would keep accepting the old one"
             );
-            self.env.warning(SqlState::WARNING, &message);
+            let hint = "Run ALTER ROLE directly on the server. pyql follows within five seconds.";
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).hint(hint));
         }
         let kind = given.admin.map(kind);
         let command = CatalogCommand::AlterUser {
