@@ -219,6 +219,11 @@ async fn changes_arrive() {
     directly(&shop.admin, undone).await;
     shop.refuses("late", "of late", "28P01").await;
     shop.refuses("app", "of app", "28P01").await;
+    let edit = "UPDATE pyql.guard SET refuses = false; DELETE FROM items; UPDATE pyql.guard SET refuses = true";
+    directly(&shop.admin, edit).await;
+    becomes(&shop.client("test").await, super::STATE, "quarantined").await;
+    directly(&shop.admin, "ALTER ROLE reader NOLOGIN").await;
+    shop.refuses("reader", "of reader", "28000").await;
     shop.server.postgres().stop("-QUIT").await;
     for user in ["clerk", "migrator", "test"] {
         shop.client(user).await;

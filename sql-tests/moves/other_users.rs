@@ -268,21 +268,20 @@ async fn first_check() {
     .await;
 
     let said = start(&admin, &["--accept=job"]).await.expect_err("it asks");
-    let missing = "add: --accept host-rules --accept partitions --accept publication:whole";
+    let missing = "add: --accept host-rules --accept publication:whole";
     assert!(said.contains(missing), "{said}");
     let said = start(&source, &[]).await.expect_err("it asks");
     let mut rest = said.as_str();
     for part in [
         "[job:2]",
         "[job:nightly]",
-        "[partitions]",
         "[stopped-subscribers:whole]",
         "pg_hba.conf does not apply",
         "TRUNCATE arrives as DELETE",
         "other programs can only read",
         "advisory locks and LISTEN/NOTIFY",
         "table items (",
-        "add: --accept job:2 --accept job:nightly --accept partitions --accept stopped-subscribers:whole",
+        "add: --accept job:2 --accept job:nightly --accept stopped-subscribers:whole",
     ] {
         let found = rest.split_once(part);
         rest = found
@@ -290,6 +289,7 @@ async fn first_check() {
             .1;
     }
     assert!(!said.contains("hunter2"));
+    // 0.6.0 has asked for `partitions` too.
     let flags = [
         "--accept=job,partitions",
         "--accept=stopped-subscribers:whole",

@@ -118,7 +118,7 @@ impl Catalog for SourceConnection {
         draft.found.server_version = version.concat().parse().ok();
         let search_path = settings::read(self, &mut draft.found).await?;
         trust::owners::ask(self, chosen, &own_path, draft.report()).await?;
-        other_users::name(self, chosen, draft.report()).await?;
+        other_users::name(self, draft.report()).await?;
         padded_keys::name(self, chosen, draft.report()).await?;
         remainder::name(self, chosen, draft.report()).await?;
         let mut names = None;

@@ -37,7 +37,7 @@ pub(crate) use self::changes::{
 };
 pub(crate) use self::grants::find;
 pub(crate) use self::large_objects::stage_large_objects;
-pub(crate) use self::logins::follow_logins;
+pub(crate) use self::logins::{follow_logins, follow_revoked_logins};
 pub use self::roles::role_id;
 use self::views::recompute_views;
 

@@ -11,7 +11,7 @@ use pyql_manager::source::{Order, Reply};
 use uuid::Uuid;
 
 use super::{AUTOMATIC_FAILURES_MAX, COUNTERS_PAUSE, Driver};
-use crate::carry::follow_logins;
+use crate::carry::{follow_logins, follow_revoked_logins};
 use crate::counters;
 use crate::failure::{Failure, Result};
 use crate::verify::Comparison;
@@ -133,8 +133,7 @@ impl Driver {
         unimported.map(|change| Failure::refused(change.reason.clone()))
     }
 
-    /// Follows the passwords of the first source, if that is due. While it is out of sync, the roles stay
-    /// as they are, since its server may have gone back in time.
+    /// Follows the passwords of the first source, if that is due.
     pub(super) async fn follow_logins(&mut self) {
         let migration = &self.migration;
         let now = migration.now();
@@ -147,14 +146,17 @@ impl Driver {
         let (Ok(source), Ok(agent)) = (migration.site.source(), migration.agent()) else {
             return;
         };
-        if !matches!(
-            migration.replica_state(&source),
-            Ok(Some(ReplicaState::InSync))
-        ) {
+        let state = migration.replica_state(&source);
+        let is_in_sync = matches!(state, Ok(Some(ReplicaState::InSync)));
+        if !is_in_sync && source.carried.passwords.is_empty() {
             return;
         }
         self.logins_asked = Some(now);
-        let followed = Box::pin(follow_logins(&migration.site, &agent, &source)).await;
+        let followed = if is_in_sync {
+            Box::pin(follow_logins(&migration.site, &agent, &source)).await
+        } else {
+            Box::pin(follow_revoked_logins(&migration.site, &agent, &source)).await
+        };
         self.logins_failure = followed.err().map(|failure| {
             let reason = failure.reason();
             Failure::refused(format!(
