@@ -251,7 +251,7 @@ pub(super) async fn replace(
         growth,
         sequence_values: sequence_values(&staged.definitions, &ids),
     };
-    transaction.commit(content).await
+    transaction.commit(content, None).await
 }
 
 /// The bytes that a restore adds to a data cluster. Fails with 53400 if its owner lacks the room.

@@ -4,6 +4,8 @@
 //! (`matching`), and only the objects (`steps`) and the rows (`rows`) that differ are written. That is
 //! one ordinary transaction: the source decides it first, it takes effect completely or not at all,
 //! and the archive goes on across it.
+//!
+//! Like a repair, it compares, lists what would be lost (`findings`), gets a permit, and applies.
 
 mod findings;
 mod matching;
@@ -18,6 +20,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::EngineKind;
 use pyql_catalog::change::{Remark, SchemaChange};
 use pyql_catalog::consent::{Consent, Finding, flags_for};
+use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::{CommentTarget, Schema, Table};
 use pyql_catalog::server_objects::ServerObjects;
 use pyql_catalog::source::Source;
@@ -35,7 +38,7 @@ use super::job::Job;
 use super::load::{StagedRestore, declared_locale, growth, lagging_notes, sequence_values};
 use super::message::{Approval, Restore};
 use super::privileges::RestoreTarget;
-use super::transaction::{Content, RestoreTransaction};
+use super::transaction::{Content, RestoreTransaction, changed_meanwhile};
 use super::violations;
 
 /// What to do about a restore that the source cannot follow.
@@ -105,15 +108,16 @@ impl Request<'_> {
             job.update(|progress| progress.findings = found);
             return Ok(notes);
         };
-        require(approval, found)?;
+        permit(&cluster, &old, approval, found.clone())?;
 
         // Only now is it certain which rows the restore overwrites.
         job.stop_writes()?;
         transaction.lock_tables().await?;
         let now = cluster.log.node.clock.now();
-        require(approval, unsaved_writes(&cluster, approval)?)?;
+        found.extend(unsaved_writes(&cluster, approval)?);
         let comparison = Comparison::open(self, &cluster, &matching).await?;
-        require(approval, applying(&comparison, inexact).await?)?;
+        found.extend(applying(&comparison, inexact).await?);
+        let permit = permit(&cluster, &old, approval, found)?;
         let mut chunks = transaction.begin_chunks();
         let changed = Box::pin(comparison.log(&mut chunks)).await;
         let filled = changed.as_ref().map(drop).map_err(Error::clone);
@@ -128,7 +132,7 @@ impl Request<'_> {
             growth,
             sequence_values: sequence_values(&self.staged.definitions, &matching.ids),
         };
-        transaction.commit(content).await?;
+        transaction.commit(content, permit.as_ref()).await?;
         job.update(|progress| progress.replaced_at = Some(now));
         tracing::info!(
             database = cluster.log.database(),
@@ -205,16 +209,33 @@ fn keep_extension_versions(old: &Schema, wanted: &mut Schema) -> Vec<String> {
     notes
 }
 
-/// Fails unless the owner has accepted the findings.
-fn require(approval: &Approval, findings: Vec<Finding>) -> Result<()> {
-    let missing = Consent::new(approval.accepted.clone()).missing(findings);
-    let Some(first) = missing.first() else {
-        return Ok(());
+/// Returns the permit to overwrite the source, if there is a source. Fails unless the owner has accepted
+/// the findings. A restore is one entry of the log, so its permit needs no entry of its own.
+fn permit(
+    cluster: &DataCluster,
+    old: &Schema,
+    approval: &Approval,
+    findings: Vec<Finding>,
+) -> Result<Option<Permit>> {
+    let Some(source) = &old.source else {
+        return Ok(None);
     };
+    let definition = cluster.definition()?;
+    let mut replicas = definition.replicas.values();
+    let replica = replicas.find(|replica| replica.endpoint == source.database);
+    let replica = replica.ok_or_else(changed_meanwhile)?;
+    let tables = old.tables.keys().copied().collect();
+    let consent = Consent::new(approval.accepted.clone());
+    let permit = Permit::for_restore(replica, tables, &consent, findings);
+    permit.map(Some).map_err(|missing| unaccepted(&missing))
+}
+
+fn unaccepted(missing: &[Finding]) -> Error {
     let message = "the restore needs your consent, and nothing was changed";
-    let hint = format!("To accept what it changes, add: {}", flags_for(&missing));
+    let hint = format!("To accept what it changes, add: {}", flags_for(missing));
+    let first = missing.first().map(|finding| finding.text.clone());
     let error = Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
-    Err(error.detail(first.text.clone()).hint(hint))
+    error.detail(first.unwrap_or_default()).hint(hint)
 }
 
 /// The finding for writes that the backup of the present state has missed.
