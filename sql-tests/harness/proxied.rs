@@ -89,6 +89,37 @@ impl Proxied {
         Ok(proxy)
     }
 
+    /// Starts a second proxy on a copy of the directory as it is now. Returns the messages if that ends.
+    pub(crate) async fn try_start_clone(&self) -> Result<Proxied, String> {
+        let directory = crate::directory();
+        let data = directory.path().join("data");
+        let copied = Command::new("cp")
+            .arg("-a")
+            .arg(self.data())
+            .arg(&data)
+            .status();
+        assert!(copied.expect("cp starts").success());
+        let mut flags = self.flags.clone();
+        flags.retain(|flag| !flag.starts_with("--data="));
+        flags.push(format!("--data={}", data.display()));
+        let (child, log) = spawn(crate::program(), &self.databases, &flags, None);
+        let mut clone = Proxied {
+            child,
+            log,
+            host: String::new(),
+            pg: 0,
+            http: 0,
+            rest: String::new(),
+            databases: self.databases.clone(),
+            flags,
+            log_filter: None,
+            login: self.login.clone(),
+            directory,
+        };
+        clone.await_ready().await?;
+        Ok(clone)
+    }
+
     async fn await_ready(&mut self) -> Result<(), String> {
         let ready = "highly available";
         eventually("the proxy is ready, or ends", async || {

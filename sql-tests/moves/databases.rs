@@ -635,20 +635,31 @@ async fn mistaken_starts() {
     proxy.restart().await;
     becomes(&app(&proxy, "x").await, NAMES, "a").await;
 
-    // The file is as in a backup that was taken during CREATE DATABASE.
-    proxy.kill();
+    // An uncommitted name holds the next CREATE DATABASE up at its mirror, while a backup is taken.
+    as_superuser(&mut servers[1], "postgres", "CREATE DATABASE blocker").await;
+    let blocker = connect(&superuser(servers[1].postgres())).await;
+    run(&blocker, "BEGIN; ALTER DATABASE blocker RENAME TO y").await;
     let data = proxy.data();
-    let original = data.with_extension("original");
-    std::fs::rename(&data, &original).expect("it is moved");
-    output(Command::new("cp").arg("-a").arg(&original).arg(&data)).expect("it is copied");
-    let mut files = std::fs::read_dir(data.join("databases")).expect("it exists");
-    let file = files.next().expect("it has a file").expect("it is read");
-    let text = std::fs::read_to_string(file.path()).expect("it is read");
-    let text = text.replace("\"is_complete\":true", "\"is_complete\":false");
-    std::fs::write(file.path(), text).expect("it is written");
+    let backup = data.with_extension("backup");
+    let client = proxy.client().await;
+    tokio::join!(run(&client, "CREATE DATABASE y"), async {
+        eventually("the source has its name", async || {
+            as_superuser(&mut servers[0], "postgres", DATABASES).await == "shop x y"
+        })
+        .await;
+        proxy.signal("-STOP");
+        output(Command::new("cp").arg("-a").arg(&data).arg(&backup)).expect("it is copied");
+        proxy.signal("-CONT");
+        run(&blocker, "ROLLBACK").await;
+    });
+    run(&app(&proxy, "y").await, &filling).await;
+    proxy.kill();
+    std::fs::remove_dir_all(&data).expect("it is removed");
+    std::fs::rename(&backup, &data).expect("it is moved");
     proxy.restart().await;
-    eventually("it is forgotten", async || !file.path().exists()).await;
-    assert_eq!(as_superuser(&mut servers[0], "x", NAMES).await, "a");
+    says(&proxy, "copied during a CREATE DATABASE").await;
+    becomes(&proxy.client().await, "CREATE DATABASE y", "42P04").await;
+    assert_eq!(as_superuser(&mut servers[0], "y", NAMES).await, "a");
 }
 
 /// A database of the flags keeps its rows, on any engine.

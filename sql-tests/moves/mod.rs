@@ -7,6 +7,7 @@ mod altered;
 mod backups;
 mod bank;
 mod catalog;
+mod clones;
 mod collations;
 mod copies;
 mod cutback;

@@ -1,4 +1,4 @@
-//! Three proxies with the same flags: their start, their servers, and copies of a proxy's directory.
+//! Three proxies with the same flags: their start and their servers.
 
 use std::net::{SocketAddr, TcpListener};
 use std::process::Command;
@@ -12,7 +12,7 @@ use super::proxy::{NAMES, Server, directly, insert, port, try_directly, with_por
 use super::{Kind, output, refused};
 use crate::cluster::upgrades::previous_program;
 use crate::harness::group::PASSWORD;
-use crate::harness::proxied::{Proxied, proxy_command};
+use crate::harness::proxied::Proxied;
 use crate::harness::proxy::Proxy;
 use crate::harness::query::{answer, becomes, run};
 use crate::harness::sampling::rotate;
@@ -192,6 +192,8 @@ async fn growth() {
         "0A000"
     );
 
+    let clone = three.0[2].try_start_clone().await;
+    refused(clone.map(|clone| clone.url()), "another proxy still runs");
     let is_list = |flag: &String| flag.starts_with("--proxies");
     let with_list = three.0[2].flags.clone();
     three.0[2].flags.retain(|flag| !is_list(flag));
@@ -357,48 +359,6 @@ async fn node_without_urls() {
     assert!(!has_logged("out of sync"));
 }
 
-async fn copied_directory() {
-    let mut servers = [
-        Server::start(Kind::Postgres).await,
-        Server::start(Kind::Postgres).await,
-    ];
-    let urls = [servers[0].shop().await, servers[1].create("copy").await];
-    let mut proxy = try_start(&urls, &[]).await.expect("it starts");
-    proxy.terminate();
-    let directory = crate::directory();
-    let copy = directory.path().join("copy");
-    output(Command::new("cp").arg("-a").arg(proxy.data()).arg(&copy)).expect("it is copied");
-    proxy.restart().await;
-    becomes(&proxy.client().await, NAMES, "a").await;
-
-    let data = format!("--data={}", copy.display());
-    let start_copy = |more: &[&str]| {
-        let fixed = [
-            "--db",
-            &urls[0],
-            "--mirror",
-            &urls[1],
-            &data,
-            "--admin-password",
-            PASSWORD,
-        ];
-        proxy_command(&[&fixed[..], more].concat())
-    };
-    refused(start_copy(&["--force"]), "another proxy still writes");
-    // The copy cannot tell a server that is down from a partition, in which the original has that server.
-    proxy.kill();
-    servers[0].postgres().stop("-INT").await;
-    refused(start_copy(&[]), "cannot be asked whether the original");
-
-    // A directory that was only moved to another disk serves once it has seen all databases.
-    servers[0].postgres().wait();
-    std::fs::remove_dir_all(proxy.data()).expect("it is removed");
-    output(Command::new("cp").arg("-a").arg(&copy).arg(proxy.data())).expect("it is copied");
-    proxy.restart().await;
-    servers[1].postgres().stop("-INT").await;
-    proxy.restart().await;
-}
-
 tests! {
     #![ignore = "run by ./test"]
     leader_that_is_cut_off_from_a_server_transfers_the_leadership: cut_off_from_a_server().await,
@@ -407,7 +367,6 @@ tests! {
     new_proxy_refills_an_emptied_source_from_the_log: rotate(Kind::SERVERS, new_proxy_refills),
     node_without_urls_passes_the_leadership_to_a_proxy: node_without_urls().await,
     one_proxy_grows_to_three_proxies_without_a_copy: growth().await,
-    copy_of_a_proxys_directory_does_not_serve_beside_the_original: copied_directory().await,
 }
 
 tests! {

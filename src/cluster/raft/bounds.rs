@@ -110,6 +110,7 @@ pub fn check_bounds(command: &CatalogCommand) -> Result<()> {
         | C::SetOwner { .. }
         | C::Assign { .. }
         | C::Report { .. }
+        | C::Proxied(_)
         | C::ForgetMembers { .. } => check_list(bytes),
         C::DismissNode(_)
         | C::RemoveNode(_)

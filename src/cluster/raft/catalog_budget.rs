@@ -186,6 +186,7 @@ fn payers(catalog: &Catalog, command: &CatalogCommand) -> Option<Vec<UserId>> {
         | C::Scale { .. }
         | C::SetDefaultVoters { .. }
         | C::Archive(_)
+        | C::Proxied(_)
         | C::BarChanges
         | C::Nothing => return None,
     })

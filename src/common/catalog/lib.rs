@@ -47,6 +47,7 @@ pub mod permit;
 pub mod placement;
 pub mod privilege;
 pub mod properties;
+pub mod proxied;
 mod replica;
 pub mod role;
 pub mod role_graph;
@@ -144,6 +145,9 @@ pub struct Catalog {
     /// The API keys that are not revoked, by id.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub api_keys: Arc<BTreeMap<uuid::Uuid, Arc<api_key::ApiKey>>>,
+    /// The databases of `pyql proxy`, by the names of their sources.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub proxied: Arc<BTreeMap<String, Arc<proxied::Progress>>>,
 }
 
 /// Binds the unqualified name of a data cluster to one owner's, for a set of users.

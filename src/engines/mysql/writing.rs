@@ -70,6 +70,12 @@ pub(super) struct MysqlWriter {
     can_fence: bool,
 }
 
+/// The literal with the name of the lock of the only session that may write to a mirror.
+pub(crate) fn mirror_lock(config: &Config) -> String {
+    let database = xxh3_64(config.database().as_bytes());
+    format!("'pyql writer {database:016x}'")
+}
+
 impl MysqlWriter {
     pub(super) async fn connect(
         config: &Config,
@@ -82,10 +88,10 @@ impl MysqlWriter {
             // If it is not idle, it may be altering a large table, which would begin again.
             session.end(earlier, Some(Duration::ZERO)).await?;
         }
-        let database = xxh3_64(config.database().as_bytes());
         let sql = format!(
-            "{SETTINGS}; {}; SELECT get_lock('pyql writer {database:016x}', 1)",
-            write_fence::AS_WRITER
+            "{SETTINGS}; {}; SELECT get_lock({}, 1)",
+            write_fence::AS_WRITER,
+            mirror_lock(config)
         );
         if session.value(&sql).await? != Some(1) {
             return Err(StorageError::other_writer());

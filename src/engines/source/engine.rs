@@ -552,6 +552,21 @@ pub trait WriteFence: Send {
     /// Whether another session is open that has called [`WriteFence::become_writer`].
     async fn has_writer(&mut self) -> Result<bool>;
 
+    /// The time since another session has last begun a statement that writes to the database as a
+    /// replica, or that has called this first; `None` if there is no such session. The lock on a file
+    /// ends with its process, so its holder is never silent.
+    async fn watch_writers(&mut self) -> Result<Option<std::time::Duration>> {
+        Ok(self
+            .has_writer()
+            .await?
+            .then_some(std::time::Duration::ZERO))
+    }
+
+    /// Ends the sessions that [`WriteFence::watch_writers`] finds.
+    async fn end_writers(&mut self) -> Result<()> {
+        Ok(())
+    }
+
     /// Moves the counters of the fenced tables past the values in their rows. MySQL and SQLite have
     /// done so with each row.
     async fn raise_counters(&mut self) -> Result<()> {

@@ -23,7 +23,7 @@ mod inheritance;
 mod keys;
 mod marks;
 mod own_indexes;
-mod own_tables;
+pub(crate) mod own_tables;
 mod pieces;
 mod rebuild;
 mod refusal;

@@ -19,7 +19,7 @@ use crate::{ownership, privileges};
 pub(crate) const LABEL_TRIGGER: &str = "_pyql_label";
 
 /// The keys of the advisory lock of the only session that may write.
-const WRITER_LOCK: &str = "1887007084, 1";
+pub(crate) const WRITER_LOCK: &str = "1887007084, 1";
 
 /// Returns statements that undo what other programs have done to the definitions of pyql's tables.
 const UNDO: &str = "

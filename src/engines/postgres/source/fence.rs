@@ -8,6 +8,7 @@
 //! The trigger has the same name in all shards, so a table can be in only one. Its function names the shard.
 
 use std::collections::HashSet;
+use std::time::Duration;
 
 use pyql_catalog::consent::{Consent, Finding};
 use pyql_catalog::schema::{Schema, Table};
@@ -23,6 +24,7 @@ use super::connection::{FENCE_LOCK, SourceConnection, lock_keys, locking};
 use super::large_objects;
 use super::publications;
 use super::requirements::{SILENCE_TRIGGERS, may_silence_triggers};
+use crate::mirror::own_tables::WRITER_LOCK as MIRROR_LOCK;
 use crate::ownership::{self, FUNCTION, is_fence_of};
 use crate::search_path::{self, Until};
 use crate::settings::LOOK_UP_PLANS;
@@ -75,6 +77,20 @@ const NAME: &str = "_pyql_guard";
 
 /// The advisory lock that a session holds while it writes for a data cluster.
 const WRITER_LOCK: usize = 9;
+
+/// The lock of a proxy that is about to write.
+const START_LOCK: usize = 90;
+
+/// FROM and WHERE for the other sessions that write, or are about to. Any user can take their locks, so
+/// only the sessions of pyql's user count.
+fn writers(shard: Shard) -> String {
+    let [writer, start] = [WRITER_LOCK, START_LOCK].map(|lock| lock_keys(shard, lock));
+    format!(
+        "FROM pg_stat_activity WHERE datname = current_database() AND usename = session_user \
+         AND pid <> pg_backend_pid() AND pid IN (SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND granted \
+         AND objsubid = 2 AND (classid::int8, objid::int8) IN (({writer}), ({start}), ({MIRROR_LOCK})))"
+    )
+}
 
 /// Returns a statement for each column of a fenced table that a sequence numbers, also through the
 /// default of a domain. The statement moves the sequence past the column's values, apart from its limit,
@@ -307,6 +323,25 @@ impl WriteFence for SourceConnection {
         let lock = lock_keys(self.config.shard, WRITER_LOCK);
         let sql = format!("SELECT 1 WHERE NOT pg_try_advisory_xact_lock({lock})");
         Ok(state::number(self, &sql).await?.is_some())
+    }
+
+    async fn watch_writers(&mut self) -> Result<Option<Duration>> {
+        let shard = self.config.shard;
+        let start = lock_keys(shard, START_LOCK);
+        self.run(&format!("SELECT pg_try_advisory_lock({start})"))
+            .await?;
+        let sql = format!(
+            "SELECT min(coalesce(extract(epoch FROM clock_timestamp() - query_start)::int8, 0)) {}",
+            writers(shard)
+        );
+        let seconds = state::number(self, &sql).await?;
+        Ok(seconds.map(|seconds| Duration::from_secs(seconds.max(0).cast_unsigned())))
+    }
+
+    async fn end_writers(&mut self) -> Result<()> {
+        let writers = writers(self.config.shard);
+        let sql = format!("SELECT count(pg_terminate_backend(pid)) {writers}");
+        state::number(self, &sql).await.map(drop)
     }
 
     async fn raise_counters(&mut self) -> Result<()> {

@@ -6,10 +6,10 @@ use futures::future::{join_all, try_join_all};
 use pyql_auth::password::{PasswordForm, password_form};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::terminal::printable_list;
-use pyql_catalog::EngineKind;
 use pyql_catalog::consent::{Finding, flags_for};
+use pyql_catalog::proxied::Stage;
 use pyql_catalog::schema::Schema;
-use pyql_endpoint::directory;
+use pyql_catalog::{EngineKind, Replica};
 use pyql_engine::source::message::Scope;
 use pyql_introspection::access::WITHOUT_AUTH_QUERY;
 use pyql_introspection::definitions::Report;
@@ -19,7 +19,7 @@ use pyql_source::import::Examination;
 use pyql_source::mirror::withheld_triggers;
 
 use super::database::{Database, Role, agent_directory};
-use super::progress::Progress;
+use super::progress::rejoin_code;
 use super::refused;
 use super::setup::{OTHER_DIRECTORY, Settings, Setup};
 use super::urls::Urls;
@@ -127,17 +127,18 @@ pub(super) async fn before_start(setup: &mut Setup<'_>) -> Result<()> {
     let source = &setup.source;
     let runtime = setup.runtime;
     let progress = setup.progress()?;
-    if progress.is_released {
+    if progress.stage == Stage::Released {
         let message = format!(
             "{} was released, and a restart does not take it back",
             source.name
         );
         return Err(refused(message).hint(format!(
             "{OTHER_DIRECTORY} To let it join again in this directory, add --rejoin {}",
-            progress.rejoin_code()
+            rejoin_code(&progress)
         )));
     }
-    let role = if progress.has_served {
+    let has_served = progress.stage == Stage::Serving;
+    let role = if has_served {
         // The mirrors serve while the source is down.
         let Ok(Ok(role)) = runtime.timeout(SOURCE_WAIT, source.role(runtime)).await else {
             return Ok(());
@@ -149,11 +150,11 @@ pub(super) async fn before_start(setup: &mut Setup<'_>) -> Result<()> {
     let asked = runtime.timeout(SOURCE_WAIT, check_auth_query(setup)).await;
     match asked {
         Ok(Ok(has_own_password)) => setup.follows_own_password = has_own_password,
-        Ok(Err(error)) if !progress.has_served => return Err(error),
+        Ok(Err(error)) if !has_served => return Err(error),
         Ok(Err(error)) => tracing::warn!(%error, "the roles keep their last passwords"),
         Err(_) => {}
     }
-    if progress.has_served && matches!(&role, Role::Source(standing) if standing.is_leaving) {
+    if has_served && matches!(&role, Role::Source(standing) if standing.is_leaving) {
         let message = format!("the release of {} was interrupted", source.name);
         return Err(
             refused(message).hint("It may accept direct writes already. Repeat `pyql release`.")
@@ -162,7 +163,7 @@ pub(super) async fn before_start(setup: &mut Setup<'_>) -> Result<()> {
     match role.cluster() {
         Some(cluster) if Some(cluster) == progress.cluster => Ok(()),
         Some(_) => Err(of_another_cluster(source)),
-        None if !progress.has_served => check_first_start(setup).await,
+        None if !has_served => check_first_start(setup).await,
         None if setup.consent.force && !looks_released(setup).await => Ok(()),
         None => {
             let message = format!(
@@ -262,16 +263,21 @@ pub(super) async fn check_auth_query(setup: &Setup<'_>) -> Result<bool> {
 }
 
 /// Fails if one of several proxies starts without `--proxies`. It would become the only proxy that can
-/// connect to the servers, and its failure would stop the others.
+/// connect to the servers, and its failure would stop the others. The caller has locked the directory.
 pub(super) async fn refuse_forgotten_peers(settings: &Settings<'_>) -> Result<()> {
     let data = &settings.config.data;
-    let had_peers = |progress: &Progress| progress.has_peers && !progress.is_released;
-    if settings.peers.is_some() || !Progress::all(data)?.iter().any(had_peers) {
+    if settings.peers.is_some() || settings.records.catalog().nodes.len() <= 1 {
         return Ok(());
     }
-    let _lock = directory::open(data, settings.runtime)?;
-    let log = stopped_state(data, None, settings.runtime).await?;
-    if log.is_none_or(|log| log.catalog.nodes.len() <= 1) {
+    let mut is_shared = false;
+    let known = settings.records.all()?;
+    for progress in known.iter().filter(|known| known.stage == Stage::Serving) {
+        let log = stopped_state(data, progress.cluster, settings.runtime).await?;
+        let state = log.and_then(|log| log.cluster);
+        is_shared |=
+            state.is_some_and(|state| state.replicas.values().any(Replica::follows_leader));
+    }
+    if !is_shared {
         return Ok(());
     }
     let message = format!(

@@ -6,7 +6,6 @@
 mod checks;
 mod creation;
 mod database;
-mod origin;
 mod owner;
 mod peers;
 mod progress;
@@ -16,7 +15,9 @@ mod serving;
 mod setup;
 mod startup;
 mod trial;
+mod unlogged;
 mod urls;
+mod writers;
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -40,7 +41,7 @@ use super::run::{until_stopped, wait_for_signal};
 use super::secret::secret;
 use super::tls::{ClientFlags, Hangups};
 use peers::Peers;
-use progress::Progress;
+use progress::Records;
 pub(crate) use release::OfflineRelease;
 use serving::Databases;
 use setup::{OTHER_DIRECTORY, Settings, Setup, admin_name};
@@ -202,8 +203,7 @@ struct Overrides {
     /// Moves a mirror's own tables aside if pyql needs their names
     #[arg(long)]
     replace: bool,
-    /// Serves from the mirrors although your database was emptied or replaced, or from a copied directory
-    /// although a database does not answer
+    /// Serves from the mirrors although your database was emptied or replaced
     #[arg(long)]
     force: bool,
 }
@@ -251,6 +251,7 @@ impl Proxy {
             rejoin: &self.rejoin,
             peers: peers.as_ref(),
             node: Default::default(),
+            records: Records::new(&config.data, &runtime),
             runtime: &runtime,
         };
         if self.trial.check {
@@ -287,6 +288,8 @@ async fn start<'a>(
     checks::refuse_old_mirrors(settings).await?;
     let lock = directory::open(&config.data, settings.runtime)?;
     config.prepare_process()?;
+    settings.records.read_log().await?;
+    checks::refuse_forgotten_peers(settings).await?;
     let all = startup::find(settings).await?;
     drop(lock);
     if let Some((peers, group)) = settings.peers.zip(config.group.as_mut()) {
@@ -306,26 +309,25 @@ async fn bootstrap(
     peers: &Peers,
     password: Option<String>,
 ) -> Result<Bootstrap> {
-    let data = &first.config.data;
-    let known = Progress::all(data)?;
+    let records = &first.settings.records;
+    peers::refuse_clone(records).await?;
+    let has_node = records.stopped_node().is_some();
     let Some(password) = password else {
-        // Only a directory whose node has started has an origin.
-        let has_started = |progress: &Progress| progress.origin.is_some();
-        if has_started(&first.progress()?) || known.iter().any(has_started) {
+        if has_node {
             return Ok(Bootstrap::Nothing);
         }
         let message = "with --proxies, a new proxy needs --admin-password or --admin-password-file";
         return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
             .hint("Give all proxies the same password. They admit each other with it."));
     };
-    if known.is_empty() {
+    if records.all()?.is_empty() {
         match peers.enter(first).await? {
-            Some(_) if origin::origin(data).is_some() => {
-                let data = data.display();
+            Some(_) if has_node => {
+                let data = first.config.data.display();
                 return Err(refused(format!("{data} has a node of another cluster"))
                     .hint("To join the other proxies, give --data an empty directory."));
             }
-            Some(id) => first.adopt(id)?,
+            Some(id) => first.adopt(id).await?,
             None => return Ok(Bootstrap::Found),
         }
     }
@@ -348,8 +350,15 @@ async fn serve<'a>(
     let now: Vec<_> = admitted.now.into_iter().map(Rc::new).collect();
     let starts = now.iter().map(|setup| setup.start_agents());
     let starts: Vec<_> = starts.map(|start| start.boxed_local().shared()).collect();
-    let started = runtime.timeout(AGENTS_WAIT, try_join_all(starts.clone()));
-    started.await.ok().transpose()?;
+    loop {
+        let started = runtime.timeout(AGENTS_WAIT, try_join_all(starts.clone()));
+        let has_started = started.await.ok().transpose()?.is_some();
+        // No database is served while another may still turn out to have a writer.
+        let mut all = now.iter().flat_map(|setup| setup.all());
+        if has_started || !all.any(|database| database.writers.is_in_doubt()) {
+            break;
+        }
+    }
     let node = Node::start(config, runtime).await?;
     settings.node.get_or_init(|| node.groups.parts().clone());
     let databases = Databases::new(settings, &node, &now);

@@ -10,6 +10,7 @@ use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Runtime;
 use pyql_base::terminal::{printable, printable_list};
 use pyql_catalog::consent::{Consent, flags_for};
+use pyql_catalog::proxied::{Progress, Stage};
 use pyql_catalog::{ClusterState, DatabasePlace, EngineKind, Replica, SequenceValues, User};
 use pyql_endpoint::directory::failed;
 use pyql_engine::position::LogPosition;
@@ -23,7 +24,7 @@ use tempfile::TempDir;
 use uuid::Uuid;
 
 use super::database::{Database, Role};
-use super::progress::Progress;
+use super::progress;
 use super::urls::Urls;
 use super::{refused, summarize};
 use crate::release::print_notes_without_log;
@@ -102,14 +103,18 @@ impl OfflineRelease<'_> {
     pub(crate) async fn run(&self) -> Result<()> {
         let mut all = Urls::group(self.sources, self.mirrors)?;
         // An unreadable directory becomes a risk of each release.
-        let known = self.data.and_then(|data| Progress::all(data).ok());
+        let known = match self.data {
+            Some(data) => progress::of_stopped(data, self.runtime)
+                .await
+                .unwrap_or_default(),
+            None => Vec::new(),
+        };
         let mut created = Vec::new();
-        for progress in known.iter().flatten() {
+        for progress in &known {
             let given = |name: &String| all.iter().find(|urls| urls.name == *name);
             if let Some(creation) = &progress.creation
                 && let Some(parent) = given(&creation.parent)
-                && creation.is_complete
-                && !progress.is_released
+                && progress.stage == Stage::Serving
                 && given(&progress.name).is_none()
             {
                 created.push(parent.of_created(&progress.name, creation));
@@ -120,27 +125,8 @@ impl OfflineRelease<'_> {
         for urls in &all {
             outcomes.push((urls.name.clone(), self.release_parts(urls).await));
         }
-        self.print_unnamed(&all);
+        print_unnamed(known, &all);
         summarize("these databases were not released", outcomes)
-    }
-
-    /// Names the other databases of the proxy, which stay fenced.
-    fn print_unnamed(&self, named: &[Urls]) {
-        let known = self.data.and_then(|data| Progress::all(data).ok());
-        let mut known = known.unwrap_or_default();
-        known.retain(|progress| {
-            progress.has_served
-                && !progress.is_released
-                && !progress.name.is_empty()
-                && named.iter().all(|urls| urls.name != progress.name)
-        });
-        let names: Vec<_> = known.iter().map(|own| own.name.as_str()).collect();
-        if !names.is_empty() {
-            print_notes(&[format!(
-                "these databases still belong to the proxy, and refuse direct writes: {}",
-                names.join(", ")
-            )]);
-        }
     }
 
     async fn release_parts(&self, urls: &Urls) -> Result<()> {
@@ -223,7 +209,8 @@ impl OfflineRelease<'_> {
                 && is_original
                 && !goes_on
             {
-                Progress::note_release(data, cluster, runtime)?;
+                let catalog = log.as_ref().map(|log| log.catalog.clone());
+                progress::note_release(data, &catalog.unwrap_or_default(), cluster, runtime)?;
             }
         }
         if checked.len() < mirrors.len() {
@@ -323,6 +310,20 @@ impl OfflineRelease<'_> {
             print(&format!("Warning: {}\n", printable(risk)));
         }
         Ok(())
+    }
+}
+
+/// Names the other databases of the proxy, which stay fenced.
+fn print_unnamed(mut known: Vec<Progress>, named: &[Urls]) {
+    known.retain(|progress| {
+        progress.stage == Stage::Serving && named.iter().all(|urls| urls.name != progress.name)
+    });
+    let names: Vec<_> = known.iter().map(|own| own.name.as_str()).collect();
+    if !names.is_empty() {
+        print_notes(&[format!(
+            "these databases still belong to the proxy, and refuse direct writes: {}",
+            names.join(", ")
+        )]);
     }
 }
 
@@ -554,10 +555,8 @@ fn print_other_databases(directory: Option<(&Path, &StoppedState)>, released: Op
         return;
     };
     // The databases of the proxy have their rows on a server.
-    let known = Progress::all(data).unwrap_or_default();
-    let proxied = known
-        .iter()
-        .flat_map(|own| [own.cluster, own.former_cluster]);
+    let known = progress::all(data, &log.catalog).unwrap_or_default();
+    let proxied = known.iter().map(|progress| progress.cluster);
     let safe: Vec<_> = proxied.chain([released]).flatten().collect();
     let clusters = log.catalog.clusters.values();
     let others = clusters.filter(|cluster| !safe.contains(&cluster.id));
@@ -635,7 +634,7 @@ async fn refuse_fenced(mirrors: &[Database], runtime: &Runtime) -> Result<()> {
     Ok(())
 }
 
-pub(super) async fn has_writer(source: &Database, runtime: &Runtime) -> Result<bool> {
+async fn has_writer(source: &Database, runtime: &Runtime) -> Result<bool> {
     let unread = |error| source.unread(&error);
     let mut connection = source.connect(runtime).await?;
     for _ in 0..WRITER_LOOKS {

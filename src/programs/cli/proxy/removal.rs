@@ -11,14 +11,13 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::ClusterState;
 use pyql_catalog::consent::Consent;
+use pyql_catalog::proxied::{Creation, Progress, Stage};
 use pyql_catalog::source::Phase;
 use pyql_manager::source::{Order, ReleaseOptions};
 use pyql_types::id::{ClusterId, UserId};
 
 use super::checks::SOURCE_WAIT;
-use super::database::Database;
-use super::origin::is_copied;
-use super::progress::{Creation, Progress};
+use super::database::{Database, Role};
 use super::refused;
 use super::serving::Databases;
 use super::setup::{entry, lead};
@@ -51,7 +50,7 @@ impl Databases<'_> {
                 "the database was just dropped",
             )
         };
-        let progress = Progress::of_cluster(&self.settings.config.data, id)?;
+        let progress = self.settings.of_cluster(id)?;
         let mut progress = progress.ok_or_else(gone)?;
         let name = progress.name.clone();
         let _claim = self.claim(&name).ok_or_else(|| {
@@ -183,19 +182,19 @@ impl Databases<'_> {
     }
 
     /// Removes whatever CREATE DATABASE has made, and returns notes on what stays. It can be repeated
-    /// after any failure, because the directory forgets the database last.
+    /// after any failure, because the proxy forgets the database last.
     pub(super) async fn remove_created(
         &self,
         mut progress: Progress,
         force: bool,
     ) -> Result<Vec<String>> {
-        let Some(creation) = progress.creation.as_mut() else {
+        let Some(creation) = progress.creation.clone() else {
             return Ok(Vec::new());
         };
-        let was_complete = std::mem::take(&mut creation.is_complete);
-        let creation = creation.clone();
+        let was_complete = !progress.is_unfinished();
         let parent = self.parent_of(&creation)?;
-        self.settings.store(&progress)?;
+        progress.stage = Stage::Dropping;
+        self.settings.store(&progress).await?;
 
         // The id is stored only after the data cluster exists. No other can have taken its name.
         let catalog = self.catalog();
@@ -204,7 +203,7 @@ impl Databases<'_> {
         let id = progress.cluster.or(named.map(|cluster| cluster.id));
         self.end_cluster(&progress.name, id).await?;
         let urls = parent.of_created(&progress.name, &creation);
-        let setup = self.settings.created_setup(&urls, progress.file.clone())?;
+        let setup = self.settings.created_setup(&urls)?;
         setup.forget_agents()?;
 
         let mut notes = Vec::new();
@@ -233,7 +232,7 @@ impl Databases<'_> {
             }
         }
         if is_removed {
-            self.settings.forget(&progress)?;
+            self.settings.forget(&progress).await?;
         }
         Ok(notes)
     }
@@ -249,26 +248,62 @@ impl Databases<'_> {
 
     /// Finishes the statements that the end of an earlier process has interrupted.
     pub(super) async fn remove_unfinished(&self) -> Result<()> {
-        let data = &self.settings.config.data;
-        let mut all = Progress::all(data)?;
+        let mut all = self.settings.known()?;
         all.retain(Progress::is_unfinished);
-        // The original directory may have finished a CREATE DATABASE after it was copied.
-        for progress in all.iter_mut().filter(|own| is_copied(own, data)) {
-            tracing::warn!(
-                database = progress.name,
-                "the directory was copied during a CREATE DATABASE or DROP DATABASE, so that database stays on its servers: drop it directly, or run `pyql release --force --db URL`"
-            );
-            let copies = progress.creation.iter_mut().flat_map(|own| &mut own.copies);
-            copies.for_each(|copy| copy.identity = None);
-        }
-        let removals = all.into_iter().filter_map(|progress| {
+        let removals = all.into_iter().filter_map(|mut progress| {
             let claim = self.claim(&progress.name)?;
             Some(async move {
-                Box::pin(self.remove_quietly(progress)).await;
+                match Box::pin(self.spare_used(&mut progress)).await {
+                    Ok(()) => Box::pin(self.remove_quietly(progress)).await,
+                    Err(error) => {
+                        let (database, reason) = (progress.name, explained(&error));
+                        tracing::warn!(database, reason, "a database is not removed completely");
+                    }
+                }
                 drop(claim);
             })
         });
         join_all(removals).await;
+        Ok(())
+    }
+
+    /// Forgets the identities of a database whose CREATE DATABASE has not finished, if its source has
+    /// writes that the log lacks. The directory then is a copy, whose original has gone on.
+    pub(super) async fn spare_used(&self, progress: &mut Progress) -> Result<()> {
+        let (Stage::Creating, Some(creation)) = (progress.stage, &mut progress.creation) else {
+            return Ok(());
+        };
+        let url = &self.parent_of(creation)?.source;
+        let copy = &creation.copies[0];
+        if copy.identity.is_none()
+            || self
+                .connect(url, creation)
+                .await?
+                .identity(&copy.name)
+                .await?
+                != copy.identity
+        {
+            return Ok(());
+        }
+        let source = Database::new(&with_database(url, &copy.name))?;
+        let Role::Source(standing) = source.role(self.settings.runtime).await? else {
+            return Ok(());
+        };
+        if self.catalog().clusters.contains_key(&standing.cluster) {
+            let services = lead(self.node, standing.cluster).await?;
+            let cluster = &services.manager()?.cluster;
+            let (end, schema) = (cluster.log.found_end(), cluster.schema_version()?);
+            let position = standing.position.unwrap_or_default();
+            if position.applied <= end && position.schema <= schema {
+                return Ok(());
+            }
+        }
+        tracing::warn!(
+            database = progress.name,
+            "the directory was copied during a CREATE DATABASE, so that database stays on its servers: drop it directly, or run `pyql release --force --db URL`"
+        );
+        let copies = creation.copies.iter_mut();
+        copies.for_each(|copy| copy.identity = None);
         Ok(())
     }
 
@@ -320,26 +355,29 @@ impl Databases<'_> {
 
     /// Drops the data cluster that a release without the node has left in the log.
     pub(super) async fn drop_released(&self, progress: &Progress) -> Result<()> {
-        if let Some(former) = progress.former_cluster {
-            self.drop_cluster(former).await?;
+        let (Stage::Released, Some(id)) = (progress.stage, progress.cluster) else {
+            return Ok(());
+        };
+        self.drop_cluster(id).await?;
+        if progress.creation.is_some() {
+            self.settings.forget(progress).await?;
         }
-        match progress.cluster {
-            Some(id) if progress.is_released => self.retire(&progress.name, id).await,
-            _ => Ok(()),
-        }
+        Ok(())
     }
 
     /// Ends a database that stays on its servers, and makes sure that a restart does not take it back.
     async fn retire(&self, name: &str, id: ClusterId) -> Result<()> {
         self.end_cluster(name, Some(id)).await?;
-        let Some(mut progress) = Progress::of_cluster(&self.settings.config.data, id)? else {
+        let Some(mut progress) = self.settings.of_cluster(id)? else {
+            // Another proxy has let the database join again.
+            self.node.groups.parts().proxied.remove(name);
             return Ok(());
         };
         if progress.creation.is_some() {
-            return self.settings.forget(&progress);
+            return self.settings.forget(&progress).await;
         }
-        progress.is_released = true;
-        self.settings.store(&progress)?;
+        progress.stage = Stage::Released;
+        self.settings.store(&progress).await?;
         if self.node.groups.parts().proxy_identity.lock().is_some() {
             self.settings.admit_proxies()?;
         }

@@ -2,7 +2,6 @@
 //! continues where an earlier one was interrupted.
 
 use std::net::IpAddr;
-use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -15,6 +14,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_base::terminal::printable_list;
 use pyql_catalog::consent;
+use pyql_catalog::proxied::{Progress, Stage};
 use pyql_catalog::server_objects::Approvals;
 use pyql_catalog::source::Phase;
 use pyql_catalog::{Cluster, ClusterState, EngineKind, ReplicaLocation, UserKind};
@@ -33,9 +33,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::checks::{native_obstacle, of_another_cluster};
 use super::database::{Database, is_lasting};
-use super::origin::origin;
 use super::peers::{Peers, servers_hash};
-use super::progress::Progress;
+use super::progress::{Records, rejoin_code};
 use super::urls::Urls;
 use super::{Overrides, refused};
 use crate::agent::encoded;
@@ -81,6 +80,7 @@ pub(super) struct Settings<'a> {
     pub(super) peers: Option<&'a Peers>,
     /// Set once the node has started.
     pub(super) node: Arc<OnceLock<Arc<NodeParts>>>,
+    pub(super) records: Records<'a>,
     pub(super) runtime: &'a Runtime,
 }
 
@@ -91,8 +91,6 @@ pub(super) struct Setup<'a> {
     pub(super) name: String,
     pub(super) source: Database,
     pub(super) mirrors: Vec<Database>,
-    /// The file with the [`Progress`].
-    pub(super) file: PathBuf,
     pub(super) config: &'a NodeConfig,
     pub(super) consent: Overrides,
     pub(super) auth_query: Option<AuthQuery>,
@@ -109,7 +107,7 @@ pub(super) struct Setup<'a> {
 }
 
 impl<'a> Settings<'a> {
-    pub(super) fn setup(&'a self, urls: &Urls, file: PathBuf) -> Result<Setup<'a>> {
+    pub(super) fn setup(&'a self, urls: &Urls) -> Result<Setup<'a>> {
         let database = |url: &String| Ok(Database::new(url)?.with_approvals(&self.approvals));
         let source = database(&urls.source)?;
         let auth_query = self.auth_query_of(&source)?;
@@ -118,7 +116,6 @@ impl<'a> Settings<'a> {
             name: urls.name.clone(),
             source,
             mirrors: urls.mirrors.iter().map(database).collect::<Result<_>>()?,
-            file,
             config: self.config,
             consent: self.consent,
             follows_own_password: auth_query.is_some(),
@@ -132,8 +129,8 @@ impl<'a> Settings<'a> {
     }
 
     /// Like [`Settings::setup`] for a created database, which `--replace` and `--force` do not mean.
-    pub(super) fn created_setup(&'a self, urls: &Urls, file: PathBuf) -> Result<Setup<'a>> {
-        let mut setup = self.setup(urls, file)?;
+    pub(super) fn created_setup(&'a self, urls: &Urls) -> Result<Setup<'a>> {
+        let mut setup = self.setup(urls)?;
         setup.consent.replace = false;
         setup.consent.force = false;
         setup.is_attended = false;
@@ -163,9 +160,50 @@ impl<'a> Settings<'a> {
         }))
     }
 
-    /// Writes the progress of a database, and tells the node.
-    pub(super) fn store(&self, progress: &Progress) -> Result<()> {
-        progress.store(self.runtime)?;
+    /// The recorded databases, with the name that `--db` has now. The only database of a proxy may have
+    /// been renamed, or the directory is the wrong one. The checks tell which.
+    fn recorded(&self) -> Result<Vec<Progress>> {
+        let mut all = self.records.all()?;
+        let is_given = |known: &Progress| self.urls_of(&known.name).is_some();
+        if all.iter().any(is_given) {
+            return Ok(all);
+        }
+        let given_before = all.iter_mut().filter(|known| known.creation.is_none());
+        if let ([only], [urls]) = (&mut given_before.collect::<Vec<_>>()[..], self.given) {
+            only.name.clone_from(&urls.name);
+        }
+        Ok(all)
+    }
+
+    /// Whether `--rejoin` has the code of a released database.
+    fn rejoins(&self, progress: &Progress) -> bool {
+        progress.stage == Stage::Released
+            && self.urls_of(&progress.name).is_some()
+            && self.rejoin.contains(&rejoin_code(progress))
+    }
+
+    /// The recorded databases as this start treats them. One that joins again is a new database. Its
+    /// release stays on record until it has a new data cluster, so a refused start needs the code again.
+    pub(super) fn known(&self) -> Result<Vec<Progress>> {
+        let mut all = self.recorded()?;
+        for progress in all.iter_mut().filter(|known| self.rejoins(known)) {
+            (progress.cluster, progress.stage) = (None, Stage::Importing);
+        }
+        Ok(all)
+    }
+
+    pub(super) fn named(&self, name: &str) -> Result<Option<Progress>> {
+        Ok(self.known()?.into_iter().find(|known| known.name == name))
+    }
+
+    pub(super) fn of_cluster(&self, id: ClusterId) -> Result<Option<Progress>> {
+        let mut all = self.known()?.into_iter();
+        Ok(all.find(|known| known.cluster == Some(id)))
+    }
+
+    /// Records the progress of a database, and tells the node.
+    pub(super) async fn store(&self, progress: &Progress) -> Result<()> {
+        self.records.store(progress).await?;
         self.register(progress);
         Ok(())
     }
@@ -175,16 +213,16 @@ impl<'a> Settings<'a> {
         let Some(parts) = self.node.get() else {
             return;
         };
-        if progress.is_released && self.urls_of(&progress.name).is_none() {
-            return;
-        }
-        let is_ready = progress.is_released || progress.has_served && !progress.is_unfinished();
+        let (id, is_ready) = match progress.stage {
+            Stage::Importing | Stage::Released if self.urls_of(&progress.name).is_none() => {
+                return parts.proxied.remove(&progress.name);
+            }
+            Stage::Importing | Stage::Creating | Stage::Dropping => (progress.cluster, false),
+            Stage::Serving => (progress.cluster, true),
+            Stage::Released => (None, true),
+        };
         let database = ProxiedDatabase {
-            id: if progress.is_released {
-                None
-            } else {
-                progress.cluster
-            },
+            id,
             is_ready,
             is_created: progress.creation.is_some(),
             role_origin: progress.role_origin.clone(),
@@ -192,12 +230,9 @@ impl<'a> Settings<'a> {
         parts.proxied.set(&progress.name, database);
     }
 
-    /// Removes all that the directory and the node know of a created database.
-    pub(super) fn forget(&self, progress: &Progress) -> Result<()> {
-        let file = &progress.file;
-        let disk = self.runtime.disk();
-        let removed = disk.remove(file).and_then(|()| disk.sync_parent(file));
-        removed.map_err(|error| failed("remove", file, &error))?;
+    /// Removes all that the catalog and the node know of a created database.
+    pub(super) async fn forget(&self, progress: &Progress) -> Result<()> {
+        self.records.forget(&progress.name).await?;
         if let Some(parts) = self.node.get() {
             parts.proxied.remove(&progress.name);
         }
@@ -206,11 +241,12 @@ impl<'a> Settings<'a> {
 
     /// The databases of the flags that were not released, each with its data cluster if that has served.
     pub(super) fn unreleased(&self) -> Result<Vec<(&'a Urls, Option<ClusterId>)>> {
-        let known = Progress::all(&self.config.data)?;
+        let known = self.known()?;
         let all = self.given.iter().filter_map(|urls| {
-            match known.iter().find(|progress| progress.name == urls.name) {
-                Some(progress) if progress.is_released => None,
-                Some(progress) if progress.has_served => Some((urls, progress.cluster)),
+            let progress = known.iter().find(|progress| progress.name == urls.name);
+            match progress.map(|progress| (progress.stage, progress.cluster)) {
+                Some((Stage::Released, _)) => None,
+                Some((Stage::Serving, cluster)) => Some((urls, cluster)),
                 _ => Some((urls, None)),
             }
         });
@@ -250,24 +286,24 @@ impl Setup<'_> {
         Ok(user.unwrap_or_else(|| DEFAULT_USER.to_owned()))
     }
 
+    /// A database without a record has not begun.
     pub(super) fn progress(&self) -> Result<Progress> {
-        Progress::read(&self.file)
+        Ok(self.settings.named(&self.name)?.unwrap_or_default())
     }
 
-    pub(super) fn update(&self, change: impl FnOnce(&mut Progress)) -> Result<()> {
+    /// Whether the database was released, and this start takes it back.
+    pub(super) fn rejoins(&self) -> Result<bool> {
+        let mut all = self.settings.recorded()?.into_iter();
+        Ok(all.any(|known| known.name == self.name && self.settings.rejoins(&known)))
+    }
+
+    /// Changes the record of a database that has passed its checks, and notes its name and its server.
+    pub(super) async fn update(&self, change: impl FnOnce(&mut Progress)) -> Result<()> {
         let mut progress = self.progress()?;
         change(&mut progress);
         progress.name.clone_from(&self.name);
-        self.settings.store(&progress)
-    }
-
-    /// Records with what the database has passed its checks.
-    pub(super) fn note_start(&self) -> Result<()> {
-        self.update(|progress| {
-            progress.server = self.source.server();
-            progress.origin = origin(&self.config.data);
-            progress.has_peers = self.peers.is_some();
-        })
+        progress.server = self.source.server();
+        self.settings.store(&progress).await
     }
 
     pub(super) async fn start_agents(&self) -> Result<()> {
@@ -318,13 +354,14 @@ impl Setup<'_> {
     }
 
     /// Records that this proxy is going to join other proxies, which serve the source already.
-    pub(super) fn adopt(&self, id: ClusterId) -> Result<()> {
+    pub(super) async fn adopt(&self, id: ClusterId) -> Result<()> {
         let password = self.source.location.login()?.password;
         self.update(|progress| {
             progress.cluster = Some(id);
-            progress.has_served = true;
+            progress.stage = Stage::Serving;
             progress.password = password.map(|password| random_verifier(&password, self.runtime));
         })
+        .await
     }
 
     /// Makes the data cluster take over the writes of the source.
@@ -340,7 +377,11 @@ impl Setup<'_> {
                 .order(Order::SetNativeMode(false))
                 .await?;
         }
-        self.update(|progress| progress.has_served = true)?;
+        // A created database serves once its statement has finished.
+        if self.progress()?.stage == Stage::Importing {
+            self.update(|progress| progress.stage = Stage::Serving)
+                .await?;
+        }
         let is_taking_over = &node.groups.parts().is_taking_over;
         is_taking_over.store(false, Ordering::Relaxed);
         Ok(())
@@ -355,7 +396,7 @@ impl Setup<'_> {
         let mut joining = pin!(try_join_all(joins));
         let joined = self.runtime.timeout(LEADER_PATIENCE, &mut joining).await;
         let has_joined = joined.ok().transpose()?.is_some();
-        self.remember_role_origin(node, id)?;
+        self.remember_role_origin(node, id).await?;
         self.settings.admit_proxies()?;
         if !has_joined {
             joining.await?;
@@ -440,6 +481,7 @@ impl Setup<'_> {
             system.admin().set_password(owner, verifier.clone()).await?;
         }
         self.update(|progress| progress.password = Some(verifier))
+            .await
     }
 
     async fn keep_joining(&self, node: &Node, id: ClusterId, database: &Database) -> Result<()> {
@@ -580,7 +622,7 @@ impl Setup<'_> {
     /// The line that shows how to connect; `None` unless the proxy serves the database.
     pub(super) fn psql_command(&self, node: &Node) -> Option<String> {
         let progress = self.progress().ok()?;
-        if !progress.has_served {
+        if progress.stage != Stage::Serving {
             return None;
         }
         let cluster = entry(node, progress.cluster?).ok()?;

@@ -169,6 +169,9 @@ impl CatalogMachine {
             CatalogCommand::ApiKeys(change) => {
                 Arc::make_mut(&mut self.catalog).change_api_keys(change)?;
             }
+            CatalogCommand::Proxied(change) => {
+                Arc::make_mut(&mut self.catalog).change_proxied(change);
+            }
             CatalogCommand::Roles(change) => self.change_roles(change)?,
             CatalogCommand::Defaults(of, change) => {
                 Arc::make_mut(&mut self.catalog).change_defaults(*of, change)?;
