@@ -9,6 +9,7 @@ use pyql_base::platform::testing::private_loopback;
 use tokio_postgres::Client;
 
 use super::proxy::{NAMES, Server, directly, insert, port, try_directly, with_port};
+use super::survivors::{RELEASE, release_as_advised};
 use super::{Kind, output, refused};
 use crate::cluster::upgrades::previous_program;
 use crate::harness::group::PASSWORD;
@@ -359,8 +360,85 @@ async fn node_without_urls() {
     assert!(!has_logged("out of sync"));
 }
 
+/// Kills all proxies, recovers from one of them, and starts that.
+async fn recover_from(mut three: Three, survivor: usize) -> Proxied {
+    three.0.iter_mut().for_each(Proxied::kill);
+    let mut proxy = three.0.swap_remove(survivor);
+    let mut recover = Command::new(crate::program());
+    output(recover.args(["recover", "--data"]).arg(proxy.data())).expect("it recovers");
+    proxy.restart().await;
+    proxy
+}
+
+/// The survivor's log has all that the databases have.
+async fn recovery_without_a_loss() {
+    let server = Server::start(Kind::Postgres).await;
+    let urls = vec![server.shop().await, server.create("copy").await];
+    let three = Three::start(|_| urls.clone(), &[]).await;
+    let leader = three.leader().await;
+    run(
+        &three.0[leader].client().await,
+        "ALTER TABLE items ADD price int",
+    )
+    .await;
+    let proxy = recover_from(three, leader).await;
+    becomes(
+        &proxy.client().await,
+        "INSERT INTO items (name, price) VALUES ('b', 7)",
+        "",
+    )
+    .await;
+    proxy.await_sync().await;
+    for url in &urls {
+        assert_eq!(directly(url, "SELECT sum(price) FROM items").await, "7");
+    }
+}
+
+/// The survivor has missed a schema change, and so many writes.
+async fn recovery_behind_the_databases(writes: u32) {
+    let server = Server::start(Kind::Postgres).await;
+    let urls = vec![server.shop().await, server.create("copy").await];
+    let mut three = Three::start(|_| urls.clone(), &[]).await;
+    let leader = three.leader().await;
+    let survivor = (leader + 1) % 3;
+    three.0[survivor].kill();
+    let client = three.0[leader].client().await;
+    becomes(&client, "ALTER TABLE items ADD price int DEFAULT 1", "").await;
+    for _ in 0..writes {
+        run(&client, &insert("later")).await;
+    }
+
+    let mut proxy = recover_from(three, survivor).await;
+    let client = proxy.client().await;
+    for sql in [NAMES, &insert("refused")] {
+        assert_eq!(answer(&client, sql).await, "57P03", "{sql}");
+    }
+    becomes(&client, "SELECT state FROM pyql.replicas", "ahead ahead").await;
+    let url = format!("--url={}", proxy.rest);
+    let arguments = ["doctor", &url, "--user=admin", "--password", PASSWORD];
+    let report = output(Command::new(crate::program()).args(arguments));
+    let report = report.expect_err("there is a problem");
+    assert!(
+        report.contains(RELEASE) && !report.contains("repair"),
+        "{report}"
+    );
+
+    proxy.kill();
+    release_as_advised(&urls[0], Some(&urls[1]));
+    let proxy = try_start(&urls, &["--replace".to_owned()]).await;
+    let proxy = proxy.expect("it starts");
+    run(&proxy.client().await, &insert("new")).await;
+    for url in [&urls[0], &urls[1], &proxy.url()] {
+        let prices = directly(url, "SELECT sum(price) FROM items").await;
+        assert_eq!(prices, (writes + 2).to_string(), "{url}");
+    }
+}
+
 tests! {
     #![ignore = "run by ./test"]
+    recovered_proxy_with_the_whole_log_serves: recovery_without_a_loss().await,
+    recovered_proxy_keeps_a_schema_change_that_it_has_missed: recovery_behind_the_databases(0).await,
+    recovered_proxy_keeps_many_writes_that_it_has_missed: recovery_behind_the_databases(50).await,
     leader_that_is_cut_off_from_a_server_transfers_the_leadership: cut_off_from_a_server().await,
     three_proxies_add_and_repair_a_mirror: new_mirror().await,
     proxy_that_has_never_led_refills_an_emptied_source: emptied_source().await,

@@ -65,6 +65,7 @@ pub(super) fn check(command: &Command, bytes: usize) -> Result<()> {
         | Command::Depart { .. }
         | Command::RemoveReplica { .. }
         | Command::SetEmbedded { .. }
+        | Command::Absence { .. }
         | Command::EndPermit { .. }
         | Command::TruncateLog(_) => return check_record(bytes),
     };

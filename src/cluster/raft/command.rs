@@ -196,6 +196,15 @@ pub enum Command {
     /// Raises the truncation index. No replica needs this entry or earlier ones, so every node may
     /// delete them.
     TruncateLog(Index),
+    /// Begins or ends the [absence](pyql_catalog::ClusterState::absent) of an external replica.
+    Absence {
+        /// Must be the data cluster of this log, or the command is refused.
+        cluster: ClusterId,
+        /// The replica that does not answer, or answers again.
+        replica: ReplicaId,
+        /// The last index that it can have; `None` ends the absence.
+        last: Option<Index>,
+    },
 }
 
 impl Command {
@@ -204,6 +213,7 @@ impl Command {
     pub fn format(&self) -> Format {
         match self {
             Command::Catalog(change) => change.command.format(),
+            Command::Absence { .. } => Format::V0_7,
             Command::Depart { .. } | Command::Permit { .. } | Command::EndPermit { .. } => {
                 Format::V0_7
             }

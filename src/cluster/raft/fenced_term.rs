@@ -39,6 +39,7 @@ impl Log {
         let previous = self.state().fencing_entry;
         let opened = self.propose(Command::Fence { node, boot }).await?;
         let mut log = self.under(opened.index, supported);
+        log.is_resumed = previous.is_some_and(|entry| entry.index <= self.found_end);
         // This process has led before, and has added entries since it opened the log.
         if previous.is_some_and(|entry| (entry.node, entry.boot) == (node, boot)) {
             log.found_end = Index(opened.index.0.saturating_sub(1));

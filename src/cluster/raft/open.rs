@@ -64,6 +64,7 @@ impl Log {
             raft,
             machine,
             found_end,
+            is_resumed: false,
             leadership,
             election,
             connectivity: Default::default(),

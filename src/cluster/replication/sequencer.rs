@@ -248,6 +248,7 @@ impl SequencerTask {
         let runtime = self.replicas.runtime.clone();
         let ordering = self.ordering.clone();
         self.replicas.deciding_source.recall(&self.replicas).await;
+        Box::pin(self.replicas.await_first_answers()).await;
         loop {
             let has_waiting = !waiting.is_empty();
             tokio::select! {

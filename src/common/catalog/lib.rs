@@ -366,6 +366,10 @@ pub struct ClusterState {
     /// The definitions of a source that several proxies share.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_definitions: Option<Arc<original::SourceDefinitions>>,
+    /// The external replicas that do not answer, each with the last index that a leader of this log
+    /// can have sent to it. One that returns with a later index has got that from another log.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub absent: BTreeMap<ReplicaId, Index>,
     /// The permits of the operations that are not complete.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub permits: Vec<permit::Permit>,
@@ -570,6 +574,7 @@ impl ClusterState {
             epoch: None,
             promoted: None,
             source_definitions: None,
+            absent: BTreeMap::new(),
             permits: Vec::new(),
         }
     }

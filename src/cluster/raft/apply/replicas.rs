@@ -129,6 +129,7 @@ impl CommandMachine {
             term: self.term,
         });
         cluster.assignment = assignment.clone();
+        cluster.absent.clear();
         let mut replicas = std::mem::take(&mut cluster.replicas);
         replicas.retain(|_, replica| !cluster.is_retiring(&replica.location));
         if let Some((id, endpoint, node)) = source {
@@ -219,6 +220,25 @@ impl CommandMachine {
             let surplus = changed.diverged_at.len().saturating_sub(DIVERGENCES_STORED);
             changed.diverged_at.drain(..surplus);
         }
+        // The leader has reached the replica, and may send it later entries.
+        if incarnation.is_some() || matches!(state, ReplicaState::Copying | ReplicaState::Followed)
+        {
+            self.set_absence(*cluster, *replica, None)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn set_absence(
+        &mut self,
+        cluster: ClusterId,
+        id: ReplicaId,
+        last: Option<Index>,
+    ) -> Result<()> {
+        let cluster = self.cluster_mut(cluster).ok_or_else(no_cluster)?;
+        let replicas = &cluster.replicas;
+        let is_kept = |other: &ReplicaId| *other != id && replicas.contains_key(other);
+        cluster.absent.retain(|other, _| is_kept(other));
+        cluster.absent.extend(last.map(|last| (id, last)));
         Ok(())
     }
 

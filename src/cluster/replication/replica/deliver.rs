@@ -129,6 +129,7 @@ impl Sender {
         if replicas.log.check_leading().is_err() {
             return false;
         }
+        self.forget_position_if_stopped();
         let is_ahead = self.handle.status.lock().rows.ahead_of().is_some();
         match replica.state {
             // Whoever releases its database may be changing the tables.
@@ -232,14 +233,14 @@ impl Sender {
         };
         let position = tokio::select! {
             biased;
-            position = handle.endpoint.position() => position.map_err(|fault| match fault {
+            position = handle.endpoint.position() => Some(position.map_err(|fault| match fault {
                 // A lock says nothing about the rows, so it must not cause a copy.
                 Fault::Locked { message, .. } => Fault::Unreachable(message),
                 other => other,
-            }),
-            () = silence => return Err(Fault::Unreachable("it is silent".to_owned())),
+            })),
+            () = silence => None,
         };
-        let position = self.unless_ahead(position).await?;
+        let position = Box::pin(self.unless_ahead(position)).await?;
 
         // It has lost what made it a source, and the log from its beginning would replace its tables.
         if position.applied == Index(0) && replicas.is_source(handle.id) {

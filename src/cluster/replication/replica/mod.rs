@@ -123,6 +123,7 @@ pub struct Replicas {
     /// source to its owner, until the log has it. Other decisions depend on the result.
     deciding: tokio::sync::Mutex<()>,
     adoption: adoption::Adoption,
+    history: rollback::HistoryCheck,
     source_progress: source_first::SourceProgress,
     pub(crate) deciding_source: deciding_source::DecidingSource,
     /// The index that idle replicas must reach, so that the log before it can be removed.
@@ -254,6 +255,7 @@ impl Replicas {
             health: Health::default(),
             deciding: tokio::sync::Mutex::default(),
             adoption: adoption::Adoption::default(),
+            history: rollback::HistoryCheck::default(),
             source_progress: source_first::SourceProgress::default(),
             deciding_source: deciding_source::DecidingSource::default(),
             verification: Verification::default(),
@@ -450,8 +452,8 @@ impl Replicas {
             return;
         };
         let (reporters, hold) = self.reporters(&definition);
-        // No in-sync replica is open yet, so nothing may be acknowledged.
-        if reporters.is_empty() {
+        // Nothing is acknowledged before an in-sync replica is open, or on a log that has gone back.
+        if reporters.is_empty() || rollback::is_stopped(&definition) {
             return;
         }
         let divergent = self

@@ -169,17 +169,31 @@ impl PositionCheck<'_> {
     pub(super) fn common_end(self, position: &ReplicaPosition) -> Index {
         let replicas = self.replicas;
         let replica = replicas.replica(self.handle.id);
-        // Each start has made the log longer since then.
-        if let Some(Soundness::Ahead(index)) = replica.as_ref().map(|replica| replica.soundness) {
-            return index;
-        }
         let is_unchecked = replica.is_some_and(|replica| replica.incarnation.is_none());
         let epoch = replicas
             .definition()
             .and_then(|definition| definition.epoch);
         let missed =
             epoch.filter(|epoch| is_unchecked && (1..epoch.term.0).contains(&position.term.0));
-        missed.map_or(replicas.log.found_end(), |epoch| epoch.after)
+        let known = self.logged_end().or(missed.map(|epoch| epoch.after));
+        known.unwrap_or(replicas.log.found_end())
+    }
+
+    /// The same, if the log has recorded it. Each start has made the log longer since then.
+    pub(super) fn logged_end(self) -> Option<Index> {
+        let definition = self.replicas.definition()?;
+        let replica = definition.replicas.get(&self.handle.id)?;
+        if let Soundness::Ahead(index) = replica.soundness {
+            return Some(index);
+        }
+        // The term in a server says nothing, since one of several proxies stores its own before it asks.
+        let untouched = definition.epoch.filter(|epoch| {
+            replica.location.is_remote()
+                && replica.state != ReplicaState::Copying
+                && replica.since.0 == epoch.after.0 + 1
+        });
+        let absence = definition.absent.get(&replica.id).copied();
+        absence.or(untouched.map(|epoch| epoch.after))
     }
 
     /// Whether all other in-sync replicas lack entries that were deleted from the

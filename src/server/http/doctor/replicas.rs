@@ -227,11 +227,12 @@ fn quarantined_source(source: &SourceReport, checkup: &Checkup) -> Finding {
 fn ahead(text: String) -> Finding {
     Finding::problem(
         text,
-        "pyql runs on an older copy of its data directory, and does not use a replica that has \
-         later writes. Your databases still have these writes, so do not restore them.",
+        "pyql runs on an older copy of its data directory, or was recovered from a node that was \
+         behind. Only your databases have the later writes, so do not restore them.",
         "Stop pyql and its agents. If you have the current directory, put it back. Otherwise run \
-         `pyql release --db SOURCE_URL --mirror MIRROR_URL`, with a --mirror for each mirror, and \
-         let your databases join a new proxy or pyql database. See docs/guides/disaster-recovery.md.",
+         `pyql release --db SOURCE_URL --mirror MIRROR_URL`, with a --mirror for each mirror and \
+         without --data. Then start a proxy with a new --data directory and --replace, or import the \
+         source into a new pyql database. See docs/guides/disaster-recovery.md.",
     )
 }
 
