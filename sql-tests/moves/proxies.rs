@@ -240,6 +240,47 @@ async fn growth_after_an_upgrade() {
     assert_eq!(directly(&urls[0], NAMES).await, "a b c");
 }
 
+/// The files of the previous release stay until its last proxy is upgraded.
+async fn rolling_upgrade() {
+    let server = Server::start(Kind::Postgres).await;
+    let source = server.shop().await;
+    let previous = previous_program();
+    let flags = flags_of_three();
+    let starts = flags
+        .iter()
+        .map(|flags| Proxied::try_launch(&previous, &source, &[], flags));
+    let started = join_all(starts).await.into_iter();
+    let mut three = Three(started.map(|proxy| proxy.expect("it starts")).collect());
+    three.await_health().await;
+    let has_file = |proxy: &Proxied| proxy.data().join("proxy").exists();
+
+    let new = crate::program();
+    let steps = [
+        (0, new),
+        (1, new),
+        (0, previous.as_str()),
+        (0, new),
+        (2, new),
+    ];
+    for (position, program) in steps {
+        assert!(three.0.iter().all(has_file));
+        let restarted = three.0[position].try_restart_as(program).await;
+        restarted.expect("it starts again");
+        three.await_health().await;
+        becomes(&three.0[position].client().await, NAMES, "a").await;
+    }
+    eventually("the files are logged", async || {
+        !three.0.iter().any(has_file)
+    })
+    .await;
+    for proxy in &mut three.0 {
+        proxy.kill();
+    }
+    join_all(three.0.iter_mut().map(Proxied::restart)).await;
+    becomes(&three.0[0].client().await, &insert("b"), "").await;
+    assert_eq!(directly(&source, NAMES).await, "a b");
+}
+
 /// The proxies get a mirror one after the other, and a later leader repairs it.
 async fn new_mirror() {
     let server = Server::start(Kind::Postgres).await;
@@ -449,5 +490,6 @@ tests! {
 
 tests! {
     #![ignore = "run by ./test all"]
+    three_proxies_roll_forward_and_back_nightly: rolling_upgrade().await,
     upgraded_proxy_grows_to_three_proxies_nightly: growth_after_an_upgrade().await,
 }

@@ -377,6 +377,9 @@ fn next(state: &Json) -> &'static str {
     let source = &state["source"];
     let is_in_sync = list(&state["databases"])
         .any(|database| database["is_source"] == true && database["state"] == "in_sync");
+    if list(&state["databases"]).any(|database| database["state"] == "ahead") {
+        return "a database has writes that pyql's log lacks. `pyql doctor` says how to keep them.";
+    }
     match (source["phase"].as_str(), source["verified"][1].as_u64()) {
         (None, _) if list(&state["databases"]).next().is_some() => {
             "nothing, or `hand-over REPLICA` to go on without pyql."
