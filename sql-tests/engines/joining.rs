@@ -294,16 +294,13 @@ async fn receives(testbed: &Testbed) -> Vec<String> {
         wrong.push("rows are left after DELETE or TRUNCATE".to_owned());
     }
     run(&database, "BEGIN; SELECT FROM authors LIMIT 1").await;
-    run(
-        &testbed.client("pyql").await,
-        "DROP DATABASE library (FORCE)",
-    )
-    .await;
-    agent
-        .says("not released yet")
-        .await
-        .expect("it waits for the reader");
-    run(&database, "COMMIT").await;
+    let admin = testbed.client("pyql").await;
+    let reading = async {
+        let waits = agent.says("not released yet").await;
+        waits.expect("it waits for the reader");
+        run(&database, "COMMIT").await;
+    };
+    tokio::join!(run(&admin, "DROP DATABASE library (FORCE)"), reading);
     becomes(&database, "SELECT to_regclass('pyql.source')", "NULL").await;
     wrong
 }

@@ -71,6 +71,7 @@ mod typical_reads;
 mod undisturbed;
 mod unknown_types;
 mod upgrade;
+mod way_out;
 mod writes;
 
 use std::process::Command;

@@ -116,7 +116,8 @@ pub(crate) async fn leave_and_return() -> Result<Vec<String>, String> {
             "SELECT endpoint FROM pyql.replicas WHERE engine = 'mysql'",
         )
         .await;
-        run(&client, &format!("CALL pyql.remove('{endpoint}')")).await;
+        let remove = format!("CALL pyql.remove('{endpoint}', '{{missing-objects}}')");
+        run(&client, &remove).await;
         assert!(!agent.log.text().contains("pyql_range_id"));
         if cluster == "first" {
             agent.says("the tables are ordinary ones").await?;

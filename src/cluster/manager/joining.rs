@@ -384,29 +384,6 @@ impl JoinManager {
             .await
     }
 
-    /// Removes the replica in the database of an agent from its data cluster.
-    pub async fn remove_endpoint(
-        &self,
-        cluster: &ClusterState,
-        endpoint: uuid::Uuid,
-    ) -> Result<()> {
-        let replica = known_replica(cluster, endpoint).ok_or_else(|| {
-            let name = self
-                .open
-                .get()
-                .and_then(|cluster| cluster.entry())
-                .map(|entry| entry.name.clone());
-            let name = name.unwrap_or_default();
-            let message = format!("endpoint {endpoint} was not found in cluster {name}");
-            Error::new(SqlState::UNDEFINED_OBJECT, message)
-        })?;
-        if let ReplicaLocation::Embedded(node) = replica.location {
-            let message = format!("node {node} keeps this replica itself");
-            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
-        }
-        self.open.remove_replica(replica.id).await
-    }
-
     /// Sets a replica's share of the reads. Fails with 22023 if the weight is out of range, and
     /// with 42704 if the data cluster has no such replica.
     pub async fn set_weight(
@@ -473,15 +450,10 @@ impl JoinManager {
         ))
     }
 
-    /// Removes a replica without telling its agent, which may start again at any time. Its tables
-    /// are then still known as a copy, and do not keep it from joining again.
-    pub async fn remove_keeping_tables(&self, replica: ReplicaId) -> Result<()> {
-        let member = self.open.get()?.replicas.handle(replica);
-        let member = member.ok_or_else(|| Error::unavailable("the replica is not served"))?;
-        member.update(|status| status.keeps_tables = true);
-        let removed = self.open.remove_replica(replica).await;
-        member.update(|status| status.keeps_tables = removed.is_ok());
-        removed
+    /// Removes a replica without telling its agent, which may start again at any time. Unless it was
+    /// released, its tables are still known as a copy, and do not keep it from joining again.
+    pub async fn remove_fenced(&self, replica: ReplicaId) -> Result<()> {
+        self.open.remove_replica(replica).await
     }
 }
 

@@ -50,10 +50,12 @@ pub enum Service {
     Stable = 10,
     /// A proxy that leads asks another which database servers that one reaches.
     Reach = 11,
+    /// A session has the leader of a data cluster release its external replicas, and drop it.
+    Drop = 12,
 }
 
 impl Service {
-    const ALL: [Service; 11] = [
+    const ALL: [Service; 12] = [
         Service::Log,
         Service::Replica,
         Service::Catalog,
@@ -65,6 +67,7 @@ impl Service {
         Service::Clones,
         Service::Stable,
         Service::Reach,
+        Service::Drop,
     ];
 }
 

@@ -206,6 +206,12 @@ impl Source {
     pub fn hides_all(&self) -> bool {
         matches!(self.phase, Phase::Importing | Phase::Standby)
     }
+
+    /// Whether the database has only joined for tables that have not arrived yet.
+    pub fn is_joining(&self) -> bool {
+        let arrival = self.share.arrival.as_ref();
+        arrival.is_some_and(|arrival| arrival.is_joining)
+    }
 }
 
 impl Schema {

@@ -16,6 +16,7 @@ use pyql_engine::StorageError;
 use pyql_engine::apply::DdlBatch;
 use pyql_engine::position::LogPosition;
 use pyql_engine::release::{Losses, ReleaseMode};
+use pyql_engine::server_catalog::ServerCatalog;
 use pyql_engine::source::WithheldTriggers;
 use pyql_macros::boxed_async;
 use pyql_plan::Planner;
@@ -115,6 +116,9 @@ pub trait Mirror: Send {
         values: &SequenceValues,
         mode: ReleaseMode,
     ) -> Result<Losses>;
+
+    /// Lists the objects of the database, for a comparison with a released mirror.
+    async fn list_catalog(&mut self) -> Result<ServerCatalog>;
 
     /// Waits until all commits are on the server's disk. No transaction may be open.
     async fn flush_log(&mut self) -> Result<()>;

@@ -13,6 +13,7 @@ use pyql_db_server::connection::Server;
 use pyql_engine::StorageError;
 use pyql_engine::ownership::{Inventory, ObjectName, PERMIT_RECORD};
 use pyql_engine::position::LogPosition;
+use pyql_engine::server_catalog::ServerCatalog;
 use pyql_engine::source::maintenance::Maintenance;
 use pyql_engine::source::message::{
     Scope, SnapshotRequest, SnapshotStep, SourceAnswer, SourceError, SourceRequest, SwitchStep,
@@ -196,6 +197,7 @@ impl SourceService {
             SourceRequest::Logins if self.auth_query.is_none() => Ok(SourceAnswer::Done),
             SourceRequest::Maintain(work) => self.maintain(&work).await,
             SourceRequest::TryExtension(trial) => self.try_extension(&trial).await,
+            SourceRequest::ListCatalog => Ok(SourceAnswer::Catalog(self.list_catalog().await?)),
             SourceRequest::LeaveNoTrace => {
                 self.leaves_no_trace.store(true, Ordering::Relaxed);
                 Ok(SourceAnswer::Done)
@@ -330,6 +332,15 @@ impl SourceService {
             &self.view_snapshot
         } else {
             &self.snapshot
+        }
+    }
+
+    /// Answers [`SourceRequest::ListCatalog`].
+    pub async fn list_catalog(&self) -> Result<ServerCatalog, StorageError> {
+        let mut connection = self.engine.connect(&self.runtime).await?;
+        match connection.mirror() {
+            Some(mirror) => mirror.list_catalog().await,
+            None => Ok(ServerCatalog::default()),
         }
     }
 

@@ -8,6 +8,7 @@ use pyql_catalog::SequenceValue;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_endpoint::Endpoint;
 use pyql_engine::release::Losses;
+use pyql_engine::server_catalog::ServerCatalog;
 use pyql_engine::source::message::{
     ComparedView, Counter, DirectChanges, Following, Page, PageRequest, Poll, Position, Scope,
     SnapshotRequest, SnapshotStep, SourceAnswer, SourceError, SourceRequest, Suspension,
@@ -113,6 +114,10 @@ impl Agent {
 
     pub(crate) async fn rehearse_release(&self) -> Result<Losses> {
         ask!(self, SourceRequest::RehearseRelease, SourceAnswer::Losses(losses) => losses)
+    }
+
+    pub(crate) async fn list_catalog(&self) -> Result<ServerCatalog> {
+        ask!(self, SourceRequest::ListCatalog, SourceAnswer::Catalog(catalog) => catalog)
     }
 
     pub(crate) async fn marker(&self) -> Result<Position> {

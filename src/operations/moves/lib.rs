@@ -8,7 +8,8 @@
 //!
 //! The modules, from the driver down to its helpers:
 //! - `driver` takes orders and chooses the next step;
-//! - `attachment`, `cutover`, `cutback` and `release` change the phase, and `losses` checks a release;
+//! - `attachment`, `cutover` and `cutback` change the phase;
+//! - [`leaving`] releases sources and mirrors, and `losses` tells from the schema what they would lack;
 //! - `import` brings definitions and rows up to date as far as `admit` allows, and `verify` compares the rows;
 //! - `drift` follows the direct changes of a serving source's catalog, and `direct_changes` those of its rows and columns;
 //! - `arrival` imports tables into a data cluster that serves others;
@@ -44,6 +45,7 @@ mod import;
 mod invariants;
 mod keep;
 mod lag;
+pub mod leaving;
 mod load;
 mod losses;
 mod migration;
@@ -52,7 +54,6 @@ mod omitted;
 mod pipeline;
 mod published;
 mod refill;
-mod release;
 mod role_names;
 mod sqlite_source;
 mod verify;

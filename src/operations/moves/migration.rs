@@ -108,13 +108,12 @@ impl Migration {
         Ok(Agent(self.handle()?.endpoint.clone()))
     }
 
-    /// The state of the replica in a source; `None` if it was removed.
+    /// The state of the replica in a source; `None` if it was removed or released.
     pub(crate) fn replica_state(&self, source: &Source) -> Result<Option<ReplicaState>> {
         let definition = self.site.cluster.definition()?;
-        Ok(
-            pyql_manager::joining::known_replica(&definition, source.database)
-                .map(|replica| replica.state),
-        )
+        let replica = pyql_manager::joining::known_replica(&definition, source.database);
+        let state = replica.map(|replica| replica.state);
+        Ok(state.filter(|state| *state != ReplicaState::Released))
     }
 
     /// Waits for a source that is catching up. Returns whether it is in sync.

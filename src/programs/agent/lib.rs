@@ -232,15 +232,18 @@ impl RunningAgent {
         self.served[0].identity.uuid
     }
 
-    /// Makes the tables of a replica ordinary ones and ends the pairing, without asking a node.
-    #[boxed_async]
-    pub async fn release(&self) -> Result<()> {
+    /// The replica in each of its databases.
+    pub fn replicas(&self) -> Vec<Arc<AgentReplica>> {
+        let all = self.served.iter();
+        all.map(|served| served.replica.clone()).collect()
+    }
+
+    /// Ends the pairing with a cluster, after all databases were released without asking a node.
+    pub async fn end_pairing(&self) {
         for served in &self.served {
-            served.replica.release().await?;
             served.replica.take_release();
         }
         self.served[0].access.pairing.end().await;
-        Ok(())
     }
 
     /// Waits for clients to finish, and ends.

@@ -410,8 +410,9 @@ impl Agent {
         }
         let agent = RunningAgent::start(config, &runtime).await?;
         if self.release {
-            agent.release().await?;
-            print("The tables were released.\n");
+            let consent = Consent::new(self.cluster.accept.clone());
+            crate::offline_exit::release_served(agent.replicas(), &consent).await?;
+            agent.end_pairing().await;
             crate::release::print_notes_without_log();
         }
         let address = agent.http;

@@ -87,7 +87,13 @@ enum Step {
     Repair,
     /// Detaches the source, which becomes an ordinary database again. pyql keeps its copy
     #[command(after_help = example("remove"))]
-    Remove,
+    Remove {
+        /// Accepts that the source or pyql lacks something. Give the name that the error shows in brackets,
+        /// such as missing-writes. Repeat the flag for more names
+        #[arg(long, value_name = "NAME", value_delimiter = ',')]
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        accept: Vec<String>,
+    },
     /// Releases the tables to an external replica, and makes the pyql database read-only
     #[command(after_help = example("hand-over 7"))]
     HandOver {
@@ -163,7 +169,7 @@ impl Step {
             Step::Verify
             | Step::Cutover { .. }
             | Step::Cutback { discard: false }
-            | Step::Remove
+            | Step::Remove { .. }
             | Step::Reopen
             | Step::HandOver { .. } => return None,
         };
@@ -402,8 +408,7 @@ fn next(state: &Json) -> &'static str {
         }
         (Some("handed over"), _) => {
             "point the application at that database. Once it works there, drop the pyql database. \
-             If a failed hand-over has left it refusing writes, stop its agent, and run `pyql release --force --db URL`; \
-             or go on with pyql after `reopen`."
+             If a failed hand-over has left it refusing writes, repeat that, or go on with pyql after `reopen`."
         }
         _ if !source["error"].is_null() => {
             "fix the error above; the step is retried. `remove` abandons it."

@@ -77,12 +77,12 @@ impl Sender {
         replicas.deciding_source.recall(replicas).await;
 
         while !stopped.is_cancelled() {
-            let busy = self.step().await;
+            let is_held = replicas.attend_release(handle, last.as_deref()).await;
+            let busy = !is_held && self.step().await;
             // The data cluster may have been dropped.
             last = replicas.definition().or(last);
             if replicas.replica(handle.id).is_none() {
-                let sequence_values = replicas.final_sequences(last.as_deref());
-                return replicas.remove(handle, sequence_values).await;
+                return replicas.remove(handle, last.as_deref()).await;
             }
             if busy {
                 continue;

@@ -38,6 +38,7 @@ mod permits;
 mod position;
 mod progress;
 mod readers;
+mod release;
 mod renewal;
 mod repair;
 mod request;
@@ -64,7 +65,7 @@ use parking_lot::Mutex;
 use pyql_base::error::{Error, Result};
 use pyql_base::metrics::{Metrics, ReadCounter};
 use pyql_base::runtime::{Instant, Runtime, TaskSet};
-use pyql_catalog::{ClusterState, Replica, ReplicaState, SequenceValues};
+use pyql_catalog::{ClusterState, Replica, ReplicaState};
 use pyql_endpoint::{Endpoint, ReplicaPosition};
 use pyql_executor::sizes::SizeEstimate;
 use pyql_expression::monitor::Stored;
@@ -88,6 +89,7 @@ pub use outcome::{OutcomeLookup, StoredOutcome, TransactionEffect};
 pub use permits::Permits;
 pub use progress::{RepairPace, RepairPhase, RepairProgress};
 pub use readers::Readers;
+pub use release::PendingRelease;
 use results::Reporter;
 pub use status::{Deliveries, GrantedLease, Repairs, ReplicaStatus, RowCheck, RowTrust};
 use truncation::LogRetention;
@@ -171,6 +173,7 @@ pub struct ReplicaHandle {
     /// replicas.
     pub damaged: AtomicBool,
     status: Mutex<ReplicaStatus>,
+    release: watch::Sender<release::ReleaseStage>,
     warnings: warnings::Warnings,
     probes: foreign_locks::Probes,
     /// The incarnation in `status`, which every read needs; 0 while it is
@@ -313,6 +316,7 @@ impl Replicas {
             reads: self.metrics.reads.counter(id.0),
             damaged: AtomicBool::new(false),
             status: Mutex::default(),
+            release: watch::Sender::default(),
             warnings: warnings::Warnings::default(),
             probes: foreign_locks::Probes::default(),
             incarnation: AtomicU64::new(0),
@@ -400,13 +404,12 @@ impl Replicas {
 
     /// Forgets a replica that is no longer in the catalog. If that is because the
     /// data cluster was dropped, all waiting requests end.
-    async fn remove(self: &Arc<Self>, handle: &ReplicaHandle, sequence_values: SequenceValues) {
+    async fn remove(self: &Arc<Self>, handle: &ReplicaHandle, last: Option<&ClusterState>) {
         let is_dropped = self.definition().is_none();
         if is_dropped {
             // No replica will report an outcome any more.
             self.acks.abandon();
-            let is_released = handle.endpoint.release(sequence_values.clone()).await;
-            handle.update(|status| status.released = Some(is_released));
+            self.release_removed(handle, last).await;
         }
         self.handles.rcu(|handles| {
             let mut handles = BTreeMap::clone(handles);
@@ -419,10 +422,7 @@ impl Replicas {
         self.acks.with_results(|results| results.forget(handle.id));
         // Writes no longer wait for it.
         self.compare_results();
-        if !handle.status().keeps_tables {
-            let is_released = handle.endpoint.release(sequence_values).await;
-            handle.update(|status| status.released = Some(is_released));
-        }
+        self.release_removed(handle, last).await;
     }
 
     /// Lets the senders of a dropped data cluster release their replicas. Returns whether all have.

@@ -24,6 +24,7 @@ use super::maintenance::{Maintenance, ServerMessage};
 use crate::StorageError;
 use crate::ownership::{Inventory, ObjectName};
 use crate::release::Losses;
+use crate::server_catalog::ServerCatalog;
 use pyql_catalog::server_objects::{DescribedExtension, ExtensionTrial};
 
 /// A request of the leader to the agent of an external replica.
@@ -100,6 +101,8 @@ pub enum SourceRequest {
     Published,
     /// Asks a mirror for [`SourceAnswer::Losses`].
     RehearseRelease,
+    /// Answered by [`SourceAnswer::Catalog`]. An agent of 0.6.0 fails.
+    ListCatalog,
     /// Answered by [`SourceAnswer::Originals`] for the tables of the schema.
     Originals(Arc<Schema>),
     /// Asks for the [`SourceAnswer::Findings`] of a restore in place that leads from the first schema to
@@ -369,6 +372,8 @@ pub enum SourceAnswer {
     Published(BTreeMap<String, bool>),
     /// What a mirror would lack after a release.
     Losses(Losses),
+    /// The objects of a PostgreSQL database. It is empty for the other engines.
+    Catalog(ServerCatalog),
     /// The definitions of the requested tables that the source has.
     Originals(BTreeMap<TableId, Original>),
     /// The [statements](SourceDefinitions::statements) for the tables and views that the source has.
@@ -609,6 +614,7 @@ impl SourceRequest {
                 | SourceRequest::Maintain(_)
                 | SourceRequest::TryExtension(_)
                 | SourceRequest::RehearseRelease
+                | SourceRequest::ListCatalog
                 | SourceRequest::Refill(_)
                 | SourceRequest::Enlist { .. }
                 | SourceRequest::Snapshot(

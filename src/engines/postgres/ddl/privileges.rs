@@ -193,15 +193,8 @@ pub(super) fn translate(
 
     let mut changes = Vec::new();
     for (column, change) in grant_changes(oid, *kind, step, [old, new]) {
-        let column = match column {
-            Some(id) => match schema
-                .heading(TableId(oid))
-                .and_then(|table| table.column(id))
-            {
-                Some(column) => format!(" ({})", quote(&column.name)),
-                None => continue,
-            },
-            None => String::new(),
+        let Some(column) = column_clause(oid, column, schema) else {
+            continue;
         };
         changes.push(statement(
             &change.start(&column, on),
@@ -215,6 +208,56 @@ pub(super) fn translate(
         statements.append(&mut changes);
     }
     Ok(())
+}
+
+/// What follows a privilege on a column, or on the whole object. `None` if the column is gone.
+fn column_clause(oid: u32, column: Option<ColumnId>, schema: &Schema) -> Option<String> {
+    let Some(id) = column else {
+        return Some(String::new());
+    };
+    let column = schema.heading(TableId(oid))?.column(id)?;
+    Some(format!(" ({})", quote(&column.name)))
+}
+
+/// Repeats the grants and policies of an object that name users, for those whom the server has got since.
+/// It takes no privilege away.
+pub(crate) fn repetition(
+    oid: u32,
+    schema: &Schema,
+    server: &ServerRoles,
+    context: &Context,
+) -> Vec<String> {
+    let access = Access::of(oid, schema, server);
+    let granted = Securable::find(oid, schema, context).and_then(|object| object.granted);
+    let Some((kind, on, owner)) = granted.filter(|_| access.is_ready()) else {
+        return Vec::new();
+    };
+    let is_user = |role: &Role| matches!(role, Role::User(_));
+    let mut statements = Vec::new();
+    let columns = access.privileges.columns.keys().copied().map(Some);
+    for column in [None].into_iter().chain(columns) {
+        let Some(clause) = column_clause(oid, column, schema) else {
+            continue;
+        };
+        let mut grants = access.grants(kind, column);
+        grants
+            .0
+            .retain(|grant| is_user(&grant.grantee) && !access.is_owners_alias(grant.grantee));
+        for change in additions(&Grants::default(), &grants) {
+            let start = change.start(&clause, &on);
+            statements.push(statement(&start, &change, &owner, access.roles));
+        }
+    }
+    if let Some(table) = schema.table(TableId(oid)) {
+        for (policy, roles) in access.policies() {
+            if policy.roles.iter().any(is_user)
+                && let Some(create) = objects::create_policy(policy, &roles, table, context)
+            {
+                statements.extend([drop_policy(policy, table), create]);
+            }
+        }
+    }
+    statements
 }
 
 /// Revokes what the server's default privileges may have given on an object that it has just created.

@@ -67,6 +67,11 @@ impl ServerRoles {
             || (self.name_in_source(owner))
                 .is_some_and(|name| names.filter(|other| *other == name).count() > 1)
     }
+
+    /// Whether the server has a role of this name.
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.held.contains_key(name)
+    }
 }
 
 /// Finds the server's roles by the names that a schema has for them.

@@ -21,10 +21,12 @@ mod generated;
 mod imported;
 mod inheritance;
 mod keys;
+mod late_grants;
 mod marks;
 mod own_indexes;
 pub(crate) mod own_tables;
 mod pieces;
+mod read_back;
 mod rebuild;
 mod refusal;
 mod release;
@@ -45,6 +47,7 @@ use pyql_db_server::connection::{Result, SMALL_BYTES};
 use pyql_engine::StorageError;
 use pyql_engine::apply::DdlBatch;
 use pyql_engine::release::{Losses, ReleaseMode};
+use pyql_engine::server_catalog::ServerCatalog;
 use pyql_engine::source::WithheldTriggers;
 use pyql_macros::boxed_async;
 use pyql_plan::Planner;
@@ -310,6 +313,10 @@ impl Mirror for SourceConnection {
             ReleaseMode::Rehearsal => "ROLLBACK",
         };
         self.run(end).await.map(|_| losses)
+    }
+
+    async fn list_catalog(&mut self) -> Result<ServerCatalog> {
+        read_back::list(self, None).await
     }
 
     /// Aurora refuses the functions that show positions in the log. So this commits a row lock durably,

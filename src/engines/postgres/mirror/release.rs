@@ -5,7 +5,7 @@ use std::sync::Arc;
 use pyql_binder::constant_context;
 use pyql_catalog::SequenceValues;
 use pyql_catalog::consent::{DIFFERENT_VIEWS, MISSING_OBJECTS};
-use pyql_catalog::schema::{Schema, Table, View, ViewKind};
+use pyql_catalog::schema::{Namespace, Schema, Table, View, ViewKind};
 use pyql_db_server::connection::{Result, table_of};
 use pyql_engine::ownership::{Inventory, ObjectName, releasable};
 use pyql_engine::release::{Losses, ReleaseMode};
@@ -27,7 +27,8 @@ use crate::{large_objects, privileges};
 /// The bytes of a name that leave room for a suffix within PostgreSQL's limit of 63.
 const STEM_BYTES_MAX: usize = 40;
 
-/// Whether an application can notice that a part is missing, other than by its speed or its privileges.
+/// Whether an application can notice that a part is missing, other than by its speed. A mirror's user
+/// often does not own the schema `public`, whose privileges are then its owner's business.
 fn is_needed(part: Part, schema: &Schema) -> bool {
     match part {
         Part::Index(table, id) => {
@@ -35,7 +36,8 @@ fn is_needed(part: Part, schema: &Schema) -> bool {
             let index = indexes.find(|index| index.id == id);
             index.is_none_or(|index| index.unique || index.is_exclusion())
         }
-        Part::Remark(_) | Part::Access(_) | Part::DefaultGrants(_) | Part::Durability(_) => false,
+        Part::Access(oid) => oid != Namespace::Public.oid(),
+        Part::Remark(_) | Part::DefaultGrants(_) | Part::Durability(_) => false,
         Part::IndexAttachment(..) | Part::LookupIndex(..) | Part::RowIdentity(_) => false,
         _ => true,
     }
@@ -77,9 +79,11 @@ impl Editor<'_> {
         let whole = &Arc::new(self.avoid_clashes(own, &found, &mut losses));
         let tables = &self.account.view(whole);
 
+        let mut before = None;
         if self.connection.is_mirror {
             // This locks all tables, so that no later step fails for that reason.
             own_tables::unfence(self.connection).await?;
+            before = Some(self.read_before(whole).await?);
         }
         for part in parts::all(tables) {
             if matches!(part, Part::LookupIndex(..) | Part::RowIdentity(_)) {
@@ -103,6 +107,21 @@ impl Editor<'_> {
             self.position_sequences(schema, values, &mut losses).await?;
         }
         self.account.prune(schema);
+        self.report_pending(schema, &mut losses);
+        if let Some(before) = before {
+            self.complete_grants(schema, &mut losses).await?;
+            self.read_back(before, schema, &mut losses).await?;
+            losses.catalog.take_if(|_| logged.is_shared());
+            large_objects::release_mirror(self.connection.idle_session()).await?;
+            own_tables::drop_all(self.connection).await?;
+        } else {
+            let list = self.connection.syntax().own("pending");
+            self.run(&format!("DROP TABLE {list}")).await?;
+        }
+        Ok(losses)
+    }
+
+    fn report_pending(&self, schema: &Schema, losses: &mut Losses) {
         for (part, reason) in self.account.pending() {
             let text = format!("{} is left out: {reason}", describe(part, schema));
             if is_needed(part, schema) {
@@ -111,14 +130,6 @@ impl Editor<'_> {
                 losses.note(text);
             }
         }
-        if self.connection.is_mirror {
-            large_objects::release_mirror(self.connection.idle_session()).await?;
-            own_tables::drop_all(self.connection).await?;
-        } else {
-            let list = self.connection.syntax().own("pending");
-            self.run(&format!("DROP TABLE {list}")).await?;
-        }
-        Ok(losses)
     }
 
     async fn position_sequences(

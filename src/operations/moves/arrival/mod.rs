@@ -19,7 +19,6 @@ use pyql_engine::source::message::{SnapshotRequest, SourceError, SwitchStep};
 use pyql_introspection::definitions::{Definitions, Object, Report};
 
 pub(crate) use self::definitions::keep_order;
-use crate::attachment::RELEASE_MAX;
 use crate::cutover::check_report;
 use crate::define::{self, row_tables};
 use crate::failure::{Failure, Result};
@@ -288,14 +287,8 @@ impl Migration {
     pub(crate) async fn give_up_arrival(&mut self) -> Result<()> {
         let source = self.site.source()?;
         self.show_activity(None);
-        if source
-            .share
-            .arrival
-            .as_ref()
-            .is_some_and(|arrival| arrival.is_joining)
-        {
-            self.give_back(source.database, RELEASE_MAX).await?;
-            return self.forget_source().await;
+        if source.is_joining() {
+            return self.undo_join().await;
         }
         self.undo_arrival(false).await.map(drop)
     }

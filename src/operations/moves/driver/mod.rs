@@ -23,6 +23,7 @@ use tokio::sync::mpsc;
 use crate::define::row_tables;
 use crate::failure::{Failure, Result};
 use crate::import::is_fenced;
+use crate::leaving::{Scope, remove_mirrors};
 use crate::migration::Migration;
 use crate::native::has_only_postgres;
 use crate::work::{ImportTransaction, MoveContext, Statements};
@@ -59,7 +60,9 @@ pub(crate) fn start(services: &GroupServices) {
     let (Ok(manager), Ok(site)) = (services.manager(), MoveContext::of(services)) else {
         return;
     };
-    if let Some(orders) = manager.source.take_orders() {
+    if let Some([orders, removals]) = manager.source.take_orders() {
+        let remover = remove_mirrors(Migration::new(site.clone(), manager.clone()), removals);
+        services.group.spawn("remove mirrors", Box::pin(remover));
         let driver = Driver {
             migration: Migration::new(site, manager.clone()),
             group: services.group.clone(),
@@ -202,7 +205,8 @@ impl Driver {
         let state = migration.replica_state(source)?;
         match (source.phase, state, source.automatic) {
             (Phase::HandedOver, None, _) => return Ok(None),
-            (Phase::HandedOver, ..) => migration.end_release().await?,
+            // The release has failed before it was decided.
+            (Phase::HandedOver, ..) => migration.set_source(None).await?,
             (_, None, _) => migration.forget_source().await?,
             (Phase::Serving, ..) => {
                 self.answer_awaiting(&Ok(()));
@@ -495,12 +499,13 @@ impl Driver {
                 Ok(true) => return self.awaiting.push(reply),
                 attached => attached.map(|_| Vec::new()),
             },
-            Order::Detach(database) => self.remove_source(database).await,
+            Order::UndoJoin(database) => self.undo_join(database).await,
+            Order::RemoveSource(database, consent) => self.remove_source(database, &consent).await,
+            Order::RemoveMirror(id, consent) => self.leave(Scope::Mirror(id), consent).await,
+            Order::HandOver(id, consent) => self.leave(Scope::HandOver(id), consent).await,
+            Order::ReleaseAll(options, consent) => self.leave(Scope::All(options), consent).await,
+            Order::Drop => self.leave(Scope::Drop, Consent::default()).await,
             Order::Reopen => Box::pin(self.migration.reopen()).await,
-            Order::Release { database, consent } => {
-                Box::pin(self.migration.release_to(database, &consent)).await
-            }
-            Order::ReleaseAll(options) => Box::pin(self.migration.release_all(&options)).await,
             Order::Cutback { discards } => {
                 self.show_error(None);
                 self.migration.cut_back(discards).await
@@ -549,6 +554,10 @@ impl Driver {
         };
         self.migration.show_activity(None);
         let _ = reply.send(done.map_err(Failure::into_error));
+    }
+
+    async fn leave(&mut self, scope: Scope, consent: Consent) -> Result<Vec<String>> {
+        self.migration.leave(scope, &consent).await
     }
 
     /// Carries out an order that needs the present definitions of a source that is followed.

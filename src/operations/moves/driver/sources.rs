@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::error::{Error, SqlState};
+use pyql_catalog::consent::Consent;
 use pyql_catalog::source::{Phase, Source};
 use pyql_catalog::{EngineKind, ReplicaState};
 use pyql_engine::source::message::{SourceError, SwitchStep};
@@ -14,6 +15,8 @@ use super::{AUTOMATIC_FAILURES_MAX, COUNTERS_PAUSE, Driver};
 use crate::carry::{follow_logins, follow_revoked_logins};
 use crate::counters;
 use crate::failure::{Failure, Result};
+use crate::leaving::Scope;
+use crate::migration::Migration;
 use crate::verify::Comparison;
 
 /// The interval at which an arrival looks whether its source is in sync.
@@ -48,7 +51,8 @@ impl Driver {
                         Error::unavailable("the join was interrupted").into()
                     ));
                 }
-                self.remove_source(Some(source.database)).await?;
+                let mut other = self.migration.of(source.database);
+                Box::pin(self.migration_of(&mut other)?.forget_source()).await?;
                 return Ok(Duration::ZERO);
             }
             // One that does not answer must not hold up the others.
@@ -166,7 +170,11 @@ impl Driver {
     }
 
     /// Gives a source back; with `None`, the only source.
-    pub(super) async fn remove_source(&mut self, database: Option<Uuid>) -> Result<Vec<String>> {
+    pub(super) async fn remove_source(
+        &mut self,
+        database: Option<Uuid>,
+        consent: &Consent,
+    ) -> Result<Vec<String>> {
         let sources = self.sources()?;
         let first = self.migration.site.source()?.database;
         if database.is_none() && sources.len() > 1 {
@@ -183,18 +191,42 @@ impl Driver {
                 source.location
             )));
         }
-        let migration = if source.database == first {
-            &mut self.migration
-        } else {
-            &mut other
-        };
-        let detached = migration.detach(false).await;
+        let migration = self.migration_of(&mut other)?;
+        let notes = migration
+            .leave(Scope::Source(source.database), consent)
+            .await?;
+        self.end_arrival_of(&source);
+        Ok(notes)
+    }
+
+    /// See [`Order::UndoJoin`].
+    pub(super) async fn undo_join(&mut self, database: Uuid) -> Result<Vec<String>> {
+        let mut other = self.migration.of(database);
+        let source = other.site.source()?;
+        // The join may have succeeded at the last moment.
+        if source.phase == Phase::Serving && !source.is_joining() {
+            return self
+                .remove_source(Some(database), &Consent::default())
+                .await;
+        }
+        Box::pin(self.migration_of(&mut other)?.undo_join()).await?;
+        self.end_arrival_of(&source);
+        Ok(Vec::new())
+    }
+
+    /// Returns the driver's own steps if `other` is for the first source, since they know its stream.
+    fn migration_of<'a>(&'a mut self, other: &'a mut Migration) -> Result<&'a mut Migration> {
+        let is_first = other.site.database == Some(self.migration.site.source()?.database);
+        Ok(if is_first { &mut self.migration } else { other })
+    }
+
+    /// Answers those who wait for the tables of a source that is gone.
+    fn end_arrival_of(&mut self, source: &Source) {
         if source.share.arrival.is_some() {
             self.answer_awaiting(&Err(Failure::refused(
                 "the source was removed during its import",
             )));
         }
-        Ok(detached?.into_notices())
     }
 
     /// Repairs the only source. Of several, repairs those that are quarantined or were found to differ.

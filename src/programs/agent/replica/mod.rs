@@ -16,9 +16,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result as ErrorResult, SqlState};
 use pyql_base::runtime::{Disk, Runtime, TaskSet};
-use pyql_catalog::SequenceValues;
 use pyql_catalog::group::Version;
+use pyql_catalog::permit::Permit;
+use pyql_catalog::schema::Schema;
 use pyql_catalog::server_objects::Approvals;
+use pyql_catalog::{EngineKind, SequenceValues};
 use pyql_endpoint::directory::failed;
 use pyql_endpoint::message::{
     AgentInfo, CallResult, DatabaseDescription, DeliveryHeader, EndpointAnswer, EndpointCall,
@@ -404,8 +406,33 @@ impl AgentReplica {
 
     /// Leaves the tables to the owner of the database, without being asked by a
     /// node. Does nothing if the database is no replica.
-    pub async fn release(&self) -> ErrorResult<()> {
-        self.release_at(&SequenceValues::default()).await.map(drop)
+    pub async fn release(&self, _permit: &Permit) -> ErrorResult<Losses> {
+        self.release_at(&SequenceValues::default()).await
+    }
+
+    /// The data cluster and the schema of a mirror; `None` if the database is no mirror.
+    pub async fn mirrored(&self) -> ErrorResult<Option<(ClusterId, Arc<Schema>)>> {
+        if self.is_claimed().await? {
+            return Ok(None);
+        }
+        let stored = self.database.replica_schema(&self.runtime).await;
+        stored.map_err(|error| Error::unavailable(error.to_string()))
+    }
+
+    /// Whether the database is the source of a data cluster.
+    pub async fn is_claimed(&self) -> ErrorResult<bool> {
+        let is_source = self.is_source().await;
+        is_source.map_err(|fault| Error::unavailable(fault.to_string()))
+    }
+
+    /// The permanent id of the database.
+    pub fn uuid(&self) -> uuid::Uuid {
+        self.uuid
+    }
+
+    /// The database system that stores the rows.
+    pub fn engine(&self) -> EngineKind {
+        self.database.engine()
     }
 
     async fn release_at(&self, values: &SequenceValues) -> ErrorResult<Losses> {
@@ -439,10 +466,10 @@ impl AgentReplica {
     ) -> Result<Losses, Fault> {
         let released = replica.release(sequence_values, ReleaseMode::Final).await;
         self.close().await;
-        self.note_release();
         let losses = released.inspect_err(
-            |fault| tracing::error!(%fault, "the tables are still those of a replica; use --release"),
+            |fault| tracing::error!(%fault, "the tables are still those of a replica"),
         )?;
+        self.note_release();
         losses.lines().for_each(|line| tracing::warn!("{line}"));
         if self.source.take_leaves_no_trace() {
             self.forget_identity(&SequenceValues::default()).await?;

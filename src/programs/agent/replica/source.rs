@@ -5,12 +5,14 @@ use std::sync::atomic::Ordering;
 
 use pyql_base::error::Error;
 use pyql_catalog::SequenceValues;
+use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::Schema;
 use pyql_endpoint::{CopyFile, CopySource, Fault, ReplicaPosition};
 use pyql_engine::StorageError;
 use pyql_engine::copy::copy_path;
 use pyql_engine::position::LogPosition;
 use pyql_engine::release::{Losses, ReleaseMode};
+use pyql_engine::server_catalog::ServerCatalog;
 use pyql_engine::source::message::{Refill, SourceAnswer, SourceError, SourceRequest, SwitchStep};
 use pyql_engine::transfer::CopyWriter;
 use pyql_source::shard::Shard;
@@ -26,7 +28,7 @@ fn unreachable(error: StorageError) -> Fault {
 
 impl AgentReplica {
     /// The location of the database without the password.
-    pub(crate) fn location(&self) -> String {
+    pub fn location(&self) -> String {
         self.source.location()
     }
 
@@ -205,12 +207,22 @@ impl AgentReplica {
         self.replica(cluster).await?.replica.position().await
     }
 
+    /// See [`SourceRequest::ListCatalog`].
+    pub async fn list_catalog(&self) -> Result<ServerCatalog, Error> {
+        let listed = self.source.list_catalog().await;
+        listed.map_err(|error| Error::unavailable(error.to_string()))
+    }
+
     /// Like [`AgentReplica::release`], but a mirror loses its endpoint id, too. `values` has the
     /// positions of sequences in the log, and is empty without it.
-    pub async fn release_without_trace(&self, values: &SequenceValues) -> Result<Losses, Error> {
+    pub async fn release_without_trace(
+        &self,
+        values: &SequenceValues,
+        _permit: &Permit,
+    ) -> Result<Losses, Error> {
         let failed = |fault: Fault| Error::unavailable(fault.to_string());
         let mut losses = Losses::default();
-        if !self.is_source().await.map_err(failed)? {
+        if !self.is_claimed().await? {
             losses = self.release_at(values).await?;
         }
         self.forget_identity(values).await.map_err(failed)?;

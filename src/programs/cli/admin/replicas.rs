@@ -37,6 +37,10 @@ pub(crate) enum Action {
     Remove {
         #[command(flatten)]
         replica: Replica,
+        /// Accepts that the database lacks something. Give the name that the error shows in brackets, such as
+        /// primary-key:pages. Repeat the flag for more names
+        #[arg(long, value_name = "NAME", value_delimiter = ',')]
+        accept: Vec<String>,
         #[command(flatten)]
         confirmation: Confirmation,
     },
@@ -119,6 +123,7 @@ impl Action {
             }
             Action::Remove {
                 replica,
+                accept,
                 confirmation,
             } => {
                 let (path, address) = replica.find(client).await?;
@@ -127,7 +132,16 @@ impl Action {
                     replica.id, replica.database
                 );
                 confirmation.ask(&format!("removes {what}"))?;
-                client.report(&format!("Removed {what}."), client.delete(&path).await)
+                let removed = if accept.is_empty() {
+                    client.delete(&path).await
+                } else {
+                    let endpoint = path.rsplit('/').next();
+                    let step = json!({"step": "remove", "endpoint": endpoint, "accept": accept});
+                    client
+                        .post(&route(&replica.database, "source/step"), step)
+                        .await
+                };
+                client.report(&format!("Removed {what}."), removed)
             }
             Action::Repair {
                 replica,

@@ -164,7 +164,7 @@ pub(super) async fn before_start(setup: &mut Setup<'_>) -> Result<()> {
         Some(cluster) if Some(cluster) == progress.cluster => Ok(()),
         Some(_) => Err(of_another_cluster(source)),
         None if !has_served => check_first_start(setup).await,
-        None if setup.consent.force && !looks_released(setup).await => Ok(()),
+        None if setup.consent.force && can_do_without_source(setup).await => Ok(()),
         None => {
             let message = format!(
                 "{} was released, or is not the database that {} was used for",
@@ -289,18 +289,18 @@ pub(super) async fn refuse_forgotten_peers(settings: &Settings<'_>) -> Result<()
     ))
 }
 
-/// Whether a source without pyql's marks still has its tables, and all mirrors have left too. That
-/// is what a release without the directory leaves, and --force would have nothing to serve from.
-async fn looks_released(setup: &Setup<'_>) -> bool {
+/// Whether `--force` may go on with a source that lacks pyql's marks. It never takes tables over, so
+/// either the source has none, or a mirror may be left to serve from.
+async fn can_do_without_source(setup: &Setup<'_>) -> bool {
     let runtime = setup.runtime;
     for mirror in setup.mirrors.iter().filter(|mirror| !mirror.is_missing()) {
         let role = runtime.timeout(SOURCE_WAIT, mirror.role(runtime)).await;
         if !matches!(role, Ok(Ok(Role::Free))) {
-            return false;
+            return true;
         }
     }
     let described = setup.source.engine.describe(runtime).await;
-    described.is_ok_and(|(_, tables)| !tables.is_empty())
+    !described.is_ok_and(|(_, tables)| !tables.is_empty())
 }
 
 pub(super) fn of_another_cluster(database: &Database) -> Error {

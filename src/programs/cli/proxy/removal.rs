@@ -10,10 +10,9 @@ use pyql_agent::{DatabaseLocation, ServerDatabases};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::ClusterState;
-use pyql_catalog::consent::Consent;
 use pyql_catalog::proxied::{Creation, Progress, Stage};
 use pyql_catalog::source::Phase;
-use pyql_manager::source::{Order, ReleaseOptions};
+use pyql_manager::dropping::with_way_out;
 use pyql_types::id::{ClusterId, UserId};
 
 use super::checks::SOURCE_WAIT;
@@ -84,29 +83,14 @@ impl Databases<'_> {
 
     async fn release(&self, name: &str, id: ClusterId) -> Result<Vec<String>> {
         let shown = self.catalog().unambiguous_name(&*entry(self.node, id)?);
-        let order = Order::ReleaseAll(ReleaseOptions {
-            is_dry_run: false,
-            force: false,
-            consent: Consent::default(),
-            drops_database: true,
-        });
-        let services = lead(self.node, id).await?;
-        let manager = services.manager()?;
-        // The release drops the data cluster, and must still be answered.
-        let kept = (
-            manager.cluster.replicas.hold(),
-            services.group.pin_leadership(),
-        );
-        let released = manager.source.order(order).await;
-        drop(kept);
-        let mut notes = released.map_err(|error| {
-            error.hint(format!(
-                "DROP DATABASE releases a database that was not created through pyql. For more options, run: pyql release --database {shown} --drop-database"
-            ))
-        })?;
+        lead(self.node, id).await?;
+        let node = &self.node.groups.node_services;
+        let released = node.release_and_drop(id).await;
+        let released = released.map_err(|error| with_way_out(error, &shown))?;
+        let mut notes = released.ok_or_else(|| not_served(name))?;
         self.retire(name, id).await?;
         notes.insert(0, format!(
-            "database \"{name}\" was not created through pyql, so it was released and not dropped: your server keeps all its data, and accepts direct writes"
+            "database \"{name}\" was not created through pyql, so it was released and not dropped: your server keeps all its data"
         ));
         Ok(notes)
     }
@@ -201,7 +185,9 @@ impl Databases<'_> {
         let mut clusters = catalog.clusters.values();
         let named = clusters.find(|own| own.name == progress.name && own.joined.is_empty());
         let id = progress.cluster.or(named.map(|cluster| cluster.id));
+        let releases = id.map(|id| self.node.groups.node_services.release_created(id));
         self.end_cluster(&progress.name, id).await?;
+        drop(releases);
         let urls = parent.of_created(&progress.name, &creation);
         let setup = self.settings.created_setup(&urls)?;
         setup.forget_agents()?;

@@ -435,7 +435,7 @@ impl Setup<'_> {
         match known_replica(&state, endpoint) {
             Some(replica) if serves => manager.joins.set_weight(&state, replica.id, 1).await,
             _ => {
-                manager.source.order(Order::Detach(Some(endpoint))).await?;
+                manager.source.order(Order::UndoJoin(endpoint)).await?;
                 let error = refused(format!("{} was not taken over", self.source.name));
                 Err(error
                     .detail(printable_list(&notes))

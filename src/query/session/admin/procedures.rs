@@ -93,10 +93,9 @@ impl Administration<'_> {
             (Procedure::CatchUp, []) => Order::CatchUp,
             (Procedure::Reimport, [tables]) => Order::Reimport(names(tables)?.unwrap_or_default()),
             (Procedure::RepairSource, []) => Order::Repair,
-            (Procedure::HandOver, [Value::Uuid(endpoint), accept]) => Order::Release {
-                database: uuid::Uuid::from_bytes(*endpoint),
-                consent: consent(accept)?,
-            },
+            (Procedure::HandOver, [Value::Uuid(endpoint), accept]) => {
+                Order::HandOver(uuid::Uuid::from_bytes(*endpoint), consent(accept)?)
+            }
             _ => return Err(null_argument()),
         };
         let manager = self.env.services.manager()?.clone();
@@ -148,9 +147,10 @@ impl Administration<'_> {
                     self.env.notice(note);
                 }
             }
-            (Procedure::Remove, [Value::Uuid(endpoint)]) => {
+            (Procedure::Remove, [Value::Uuid(endpoint), accept]) => {
                 let endpoint = uuid::Uuid::from_bytes(*endpoint);
-                for note in remove(&self.env.services, &cluster, endpoint).await? {
+                let accepted = consent(accept)?;
+                for note in remove(&self.env.services, &cluster, endpoint, accepted).await? {
                     self.env.notice(note);
                 }
             }

@@ -39,10 +39,6 @@ pub struct ReplicaStatus {
     pub(super) lag: Lag,
     /// What is done about the unlogged rows that a source has lost.
     pub(super) unlogged: UnloggedLoss,
-    /// Whether its database is not told of its removal, so that the tables stay a replica's.
-    pub keeps_tables: bool,
-    /// After its removal, whether its database has confirmed the release of its tables.
-    pub released: Option<bool>,
 }
 
 impl ReplicaStatus {
