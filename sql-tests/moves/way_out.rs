@@ -239,6 +239,39 @@ async fn changes_that_only_the_server_knows() {
     refused(failure(&target, "DELETE FROM items").await, "pyql");
 }
 
+async fn children_in_a_running_mirror() {
+    let moved = Move::new(Kind::File, "shop", "").await;
+    let tables = "CREATE TABLE cities (id int PRIMARY KEY, name text NOT NULL CHECK (name <> ''));
+        CREATE TABLE capitals (country text) INHERITS (cities); CREATE VIEW names AS SELECT name FROM cities;
+        INSERT INTO cities VALUES (1, 'Bergen'); INSERT INTO capitals VALUES (2, 'Oslo', 'no')";
+    moved.bed.create_cluster("shop", tables).await;
+    let joined = moved.bed.join_new(Engine::Postgres, "target", "shop", &[]);
+    let _agent = joined.await.expect("it joins");
+    moved.bed.is_in_sync("shop").await.expect("it is filled");
+    let client = moved.client().await;
+    let target = moved.bed.database("target").await;
+    let stored = "SELECT 'cities'::regclass::oid, 'capitals'::regclass::oid";
+    let filled = answer(&target, stored).await;
+    for change in [
+        "SELECT",
+        "ALTER TABLE cities ADD size int DEFAULT 5 CHECK (size > 0)",
+        "ALTER TABLE cities ALTER size TYPE bigint, ALTER size SET NOT NULL",
+        "CREATE TABLE ports () INHERITS (capitals); INSERT INTO ports (id, name) VALUES (3, 'Rome')",
+        "ALTER TABLE cities RENAME size TO area; DELETE FROM ONLY cities",
+        "ALTER TABLE cities DROP area, DROP CONSTRAINT cities_name_check",
+        "ALTER TABLE ports NO INHERIT capitals",
+    ] {
+        run(&client, change).await;
+        let all = "SELECT * FROM cities ORDER BY id; TABLE names ORDER BY 1";
+        assert_eq!(
+            answer(&target, all).await,
+            answer(&client, all).await,
+            "{change}"
+        );
+    }
+    assert_eq!(answer(&target, stored).await, filled);
+}
+
 /// No mirror gets what another program writes to the source of a stopped proxy.
 async fn direct_write_to_a_stopped_source(kind: Kind) {
     let server = Server::start(kind).await;
@@ -267,5 +300,6 @@ tests! {
     drop_database_asks_the_leader_on_another_node: drop_through_another_node().await,
     released_mirror_gets_the_grants_of_a_late_role: role_that_comes_late().await,
     release_reads_a_postgresql_mirror_back: changes_that_only_the_server_knows().await,
+    running_mirror_has_the_rows_of_children: children_in_a_running_mirror().await,
     release_names_a_mirror_without_a_direct_write: rotate(Kind::ALL, direct_write_to_a_stopped_source),
 }

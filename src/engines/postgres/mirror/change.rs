@@ -111,6 +111,7 @@ impl Editor<'_> {
         for proof in trust::proofs_for(change, before) {
             self.run(&proof).await?;
         }
+        self.unlink_for(change, before).await?;
 
         let old = concerned(change, before, before);
         let new = concerned(change, before, after);

@@ -303,8 +303,8 @@ impl Editor<'_> {
                 "it would fire for pyql's writes"
             }
             Part::Trigger(..) | Part::ForeignKey(..) if !account.server.is_silent => WITHHELD,
-            Part::Attachment(id) if schema.is_inheritor(id) => {
-                "pyql reads and writes each table by itself"
+            Part::Attachment(id) if schema.is_inheritor(id) && account.is_source() => {
+                "pyql reads and writes each managed table by itself"
             }
             Part::Named(id)
                 if (schema.objects.get(&id)).is_some_and(|own| captures(own, schema)) =>

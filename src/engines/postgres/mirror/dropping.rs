@@ -54,6 +54,15 @@ impl Editor<'_> {
                 }
                 self.detach_partitions(id, schema).await?;
             }
+            if let Part::Table(id)
+            | Part::ColumnType(id, _)
+            | Part::Collation(id, _)
+            | Part::Generated(id, _)
+            | Part::NotNull(id, _)
+            | Part::Check(id, _) = part
+            {
+                self.unlink(id, schema).await?;
+            }
             let sql = self.removal(part, schema);
             let mut is_gone = self.attempt(&sql, schema).await?.is_ok();
             if !is_gone {

@@ -90,6 +90,9 @@ impl Editor<'_> {
                 self.discard(part, tables).await?;
             }
         }
+        for id in tables.partitioning.keys().copied() {
+            self.unlink(id, tables).await?;
+        }
         self.account.is_released = true;
         let roles = &mut self.account.server.roles;
         // pyql needs no privileges of its own from now on.
