@@ -216,13 +216,13 @@ async fn changes_that_only_the_server_knows() {
     let moved = Move::new(Kind::File, "shop", "").await;
     let tables =
         "CREATE TABLE items (id int PRIMARY KEY, at date CONSTRAINT past CHECK (at < now()));
-        CREATE TABLE tools (weight int) INHERITS (items)";
+        CREATE MATERIALIZED VIEW days AS SELECT at FROM items";
     moved.bed.create_cluster("shop", tables).await;
     let joined = moved.bed.join_new(Engine::Postgres, "target", "shop", &[]);
     let _agent = joined.await.expect("it joins");
     moved.bed.is_in_sync("shop").await.expect("it is filled");
     let target = moved.bed.database("target").await;
-    let own = "CREATE UNIQUE INDEX by_weight ON tools (weight);
+    let own = "CREATE UNIQUE INDEX by_day ON days (at);
         CREATE FUNCTION undo() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN
             IF EXISTS (SELECT FROM pg_constraint WHERE conname = 'past' AND conrelid = 'public.items'::regclass) THEN
                 ALTER TABLE public.items DROP CONSTRAINT past;
@@ -235,7 +235,7 @@ async fn changes_that_only_the_server_knows() {
     let remove = format!("CALL pyql.remove('{}')", mirror_id(&client).await);
     let said = refusal(&client, &remove).await;
     refused(said.clone(), "public.items lacks constraint past");
-    refused(said, "public.tools lacks index by_weight");
+    refused(said, "public.days lacks index by_day");
     refused(failure(&target, "DELETE FROM items").await, "pyql");
 }
 
