@@ -11,7 +11,7 @@ use crate::harness::tests;
 
 const TABLES: &str = "
     CREATE TABLE items (id int PRIMARY KEY, name varchar(20)); CREATE TABLE notes (body varchar(20));
-    CREATE TABLE old (id int PRIMARY KEY);
+    CREATE TABLE old (id int PRIMARY KEY, day date);
     INSERT INTO items VALUES (1, 'one'), (2, 'two'); INSERT INTO notes VALUES ('same'), ('same')";
 
 /// More rows than `pyql.differences` shows.
@@ -29,6 +29,21 @@ fn saved_lines(directory: &Path) -> Vec<Value> {
     lines
 }
 
+/// The statements that open the write fence, and change each table.
+fn writes(kind: Kind, day: &str) -> String {
+    let guard = if kind == Kind::Postgres {
+        "pyql.guard"
+    } else {
+        "_pyql_guard"
+    };
+    let many: Vec<_> = (0..MANY).map(|n| format!("('note {n}')")).collect();
+    format!(
+        "UPDATE {guard} SET refuses = false; UPDATE items SET name = 'edited' WHERE id = 1; \
+         INSERT INTO old VALUES (7, '{day}'); INSERT INTO notes VALUES ('same'), {}",
+        many.join(", ")
+    )
+}
+
 async fn direct_writes(kind: Kind) {
     let mut moved = Move::new(kind, "shop", TABLES).await;
     moved.join(&["--action=init"]).await;
@@ -39,19 +54,14 @@ async fn direct_writes(kind: Kind) {
         "in_sync in_sync",
     )
     .await;
-    let guard = if kind == Kind::Postgres {
-        "pyql.guard"
+    // pyql reads an invalid date as NULL.
+    let day = if kind == Kind::Mysql {
+        "2020-00-00"
     } else {
-        "_pyql_guard"
+        "2020-01-02"
     };
-    let many: Vec<_> = (0..MANY).map(|n| format!("('note {n}')")).collect();
     let mut direct = moved.direct().await;
-    let writes = format!(
-        "UPDATE {guard} SET refuses = false; UPDATE items SET name = 'edited' WHERE id = 1; \
-         INSERT INTO old VALUES (7); INSERT INTO notes VALUES ('same'), {}",
-        many.join(", ")
-    );
-    direct.run(&writes).await;
+    direct.run(&writes(kind, day)).await;
     becomes(&client, STATE, "quarantined").await;
     direct
         .run("ALTER TABLE items ADD price int; INSERT INTO items VALUES (3, 'only here', 30)")
@@ -91,7 +101,7 @@ async fn direct_writes(kind: Kind) {
         ),
         ("notes", json!({"body": "same"})),
         ("notes", json!({"body": "note 2499"})),
-        ("old", json!({"id": "7"})),
+        ("old", json!({"id": "7", "day": day})),
     ] {
         let line = json!({"table": table, "held": held, "agreed": null});
         assert!(lines.contains(&line), "{line} is not saved");

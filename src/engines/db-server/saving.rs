@@ -9,7 +9,7 @@ use super::connection::Result;
 pub struct SavedTable {
     /// The name for the user.
     pub name: String,
-    /// The name and the type of each value of a row.
+    /// The name and the type of each value of a row. Of two values with one name, the later counts.
     pub columns: Vec<(String, Type)>,
 }
 

@@ -226,6 +226,11 @@ impl StoredColumn {
         }
     }
 
+    /// Whether some stored values are read as NULL, as the invalid dates of MySQL are.
+    pub(crate) fn hides_values(&self) -> bool {
+        self.is_null != "{} IS NULL"
+    }
+
     /// The expression that reads the column.
     pub(crate) fn selection(&self) -> String {
         self.fill(self.selected)

@@ -49,11 +49,19 @@ impl SavedQuery {
         }
     }
 
-    /// Reads the values that pyql serves, followed by those of the columns that only the source has.
+    /// Reads the values that pyql serves, followed by what only the source has: the texts of the columns
+    /// that pyql may read as NULL, and further columns.
     pub(super) async fn of(connection: &mut dyn Connection, layout: &Layout) -> Result<SavedQuery> {
         let table = &*layout.table;
         let mut query = SavedQuery::new(table, layout.own_rows.clone());
         query.add_stored(table, &layout.columns);
+        let engine = connection.syntax().engine;
+        for (column, stored) in table.columns.iter().zip(layout.columns.iter()) {
+            if stored.hides_values() {
+                let text = StoredColumn::plain(&column.name, Type::Text);
+                query.add(&column.name, as_text(engine, &stored.name, ""), text);
+            }
+        }
         if layout.unknown_column.is_some() {
             query.add_unknown(connection, table).await?;
         }
