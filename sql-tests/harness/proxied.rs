@@ -89,16 +89,18 @@ impl Proxied {
         Ok(proxy)
     }
 
-    /// Starts a second proxy on a copy of the directory as it is now. Returns the messages if that ends.
-    pub(crate) async fn try_start_clone(&self) -> Result<Proxied, String> {
+    /// Copies the directory, into the `data` of the result. The proxy should be frozen or stopped.
+    pub(crate) fn copy_data(&self) -> TempDir {
         let directory = crate::directory();
+        let mut copy = Command::new("cp");
+        let copied = copy.arg("-a").arg(self.data()).arg(directory.path());
+        assert!(copied.status().expect("cp starts").success());
+        directory
+    }
+
+    /// Starts a second proxy on a result of [`Proxied::copy_data`]. Returns the messages if that ends.
+    pub(crate) async fn try_start_clone(&self, directory: TempDir) -> Result<Proxied, String> {
         let data = directory.path().join("data");
-        let copied = Command::new("cp")
-            .arg("-a")
-            .arg(self.data())
-            .arg(&data)
-            .status();
-        assert!(copied.expect("cp starts").success());
         let mut flags = self.flags.clone();
         flags.retain(|flag| !flag.starts_with("--data="));
         flags.push(format!("--data={}", data.display()));

@@ -13,7 +13,10 @@ async fn one_of_two_clones_serves(kind: Kind) -> Vec<String> {
     let urls = [server.shop().await, server.create("copy").await];
     let mut original = Proxied::start(&urls[0], &[&urls[1]]).await;
     original.terminate();
-    let mut clone = original.try_start_clone().await.expect("it is alone");
+    let mut clone = original
+        .try_start_clone(original.copy_data())
+        .await
+        .expect("it is alone");
     becomes(&clone.client().await, &insert("b"), "").await;
     let beside = original.try_restart().await.map(|()| String::new());
     refused(beside, "another proxy still writes");
@@ -23,7 +26,7 @@ async fn one_of_two_clones_serves(kind: Kind) -> Vec<String> {
 
     clone.signal("-STOP");
     let successor = clone
-        .try_start_clone()
+        .try_start_clone(clone.copy_data())
         .await
         .expect("the sessions are ended");
     assert!(
@@ -56,7 +59,10 @@ async fn moved_directory() {
     let mut proxy = Proxied::start(&urls[0], &[&urls[1]]).await;
     proxy.kill();
     servers[0].postgres().stop("-INT").await;
-    let moved = proxy.try_start_clone().await.expect("it starts");
+    let moved = proxy
+        .try_start_clone(proxy.copy_data())
+        .await
+        .expect("it starts");
     becomes(&moved.client().await, &insert("b"), "").await;
     servers[0].postgres().wait();
     moved.await_sync().await;

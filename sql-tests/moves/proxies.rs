@@ -193,7 +193,10 @@ async fn growth() {
         "0A000"
     );
 
-    let clone = three.0[2].try_start_clone().await;
+    three.0[2].signal("-STOP");
+    let copy = three.0[2].copy_data();
+    three.0[2].signal("-CONT");
+    let clone = three.0[2].try_start_clone(copy).await;
     refused(clone.map(|clone| clone.url()), "another proxy still runs");
     let is_list = |flag: &String| flag.starts_with("--proxies");
     let with_list = three.0[2].flags.clone();

@@ -346,6 +346,8 @@ fn snapshot_of(proxy: &Proxied, meanwhile: impl FnOnce()) -> tempfile::TempDir {
 /// Checks the first answers after a start, without waiting for anything.
 async fn assert_stopped(proxy: &Proxied) {
     let client = proxy.client().await;
+    let in_block = "BEGIN; INSERT INTO items (name) VALUES ('x') RETURNING id";
+    assert_eq!(answer(&proxy.client().await, in_block).await, "57P03");
     for sql in [NAMES, "SELECT nextval('items_id_seq')", &insert("refused")] {
         assert_eq!(answer(&client, sql).await, "57P03", "{sql}");
     }

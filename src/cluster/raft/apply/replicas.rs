@@ -238,7 +238,11 @@ impl CommandMachine {
         let replicas = &cluster.replicas;
         let is_kept = |other: &ReplicaId| *other != id && replicas.contains_key(other);
         cluster.absent.retain(|other, _| is_kept(other));
-        cluster.absent.extend(last.map(|last| (id, last)));
+        // A followed source gets its next position from its cutover.
+        let is_fed = |replica: &Replica| replica.state != ReplicaState::Followed;
+        if let Some(last) = last.filter(|_| replicas.get(&id).is_some_and(is_fed)) {
+            cluster.absent.insert(id, last);
+        }
         Ok(())
     }
 

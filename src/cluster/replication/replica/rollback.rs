@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use pyql_base::error::Error;
 use pyql_base::runtime::Scaled;
 use pyql_catalog::group::Format;
 use pyql_catalog::{ClusterState, Replica, ReplicaState, Soundness};
@@ -85,6 +86,24 @@ impl Replicas {
             self.runtime.sleep(FIRST_ANSWERS_POLL).await;
         }
         self.stop_if_behind(None);
+    }
+
+    /// Fails with 57P03 if the log has gone back, or if no replica has answered yet that could show it.
+    /// This guards what a client learns from the log alone, such as a sequence's next value.
+    pub async fn confirm_history(&self) -> Result<(), Error> {
+        if self.runtime.now() < self.opened + FIRST_ANSWERS_MAX.get() {
+            self.await_first_answers().await;
+        }
+        let has_report = || {
+            let mut all = self.handles().into_iter();
+            all.any(|handle| handle.last_reported().is_some())
+        };
+        let has_stopped = *self.history.has_stopped.lock();
+        if has_stopped || self.health.is_stalled() && !has_report() {
+            let refused = "no replica of the database can take writes";
+            return Err(self.health.unavailable(refused));
+        }
+        Ok(())
     }
 
     fn lacks_first_answer(&self) -> bool {
