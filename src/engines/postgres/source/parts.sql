@@ -82,7 +82,9 @@ parts (home, place, detail, writer, kind, space, name, field, object, removal, b
         CASE WHEN NOT atthasmissing THEN CASE WHEN NOT atthasdef AND NOT attnotnull AND t.typdefaultbin IS NULL THEN 'NULL' END
             WHEN NOT atthasdef AND attnotnull AND t.typdefaultbin IS NULL OR EXISTS (SELECT FROM pg_attrdef WHERE adrelid = c.oid AND adnum = attnum
                 AND regexp_replace(CASE WHEN adrelid = c.oid AND adnum = attnum THEN pg_get_expr(adbin, 0) END, '::[][[:alnum:] ._"]+$', '')
-                    IN (missing, quote_literal(missing), CASE WHEN atttypid = 'bool'::regtype THEN CASE missing WHEN 't' THEN 'true' ELSE 'false' END END))
+                    IN (missing, quote_literal(missing),
+                        CASE atttypid WHEN 'bool'::regtype::oid THEN CASE missing WHEN 't' THEN 'true' ELSE 'false' END
+                            WHEN 'numeric'::regtype::oid THEN regexp_replace(missing, '[.]0+$', '') END))
             THEN quote_literal(missing) END,
         attnotnull::text
     FROM pg_attribute a JOIN relations c ON c.oid = attrelid JOIN pg_type t ON t.oid = atttypid, LATERAL (SELECT array_to_string(attmissingval, '')) AS m (missing)

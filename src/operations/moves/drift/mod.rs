@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use pyql_catalog::group::Format;
 use pyql_catalog::schema::Schema;
-use pyql_catalog::source::Unimported;
+use pyql_catalog::source::{Source, Unimported};
 use pyql_catalog::{EngineKind, ReplicaState};
 use pyql_engine::source::message::{DirectChanges, Followed, SourceError, SourceRequest};
 use pyql_introspection::access::Target;
@@ -25,7 +25,8 @@ use pyql_source::layout::stores_rows;
 use pyql_types::id::TableId;
 
 use crate::agent::Agent;
-use crate::failure::Result;
+use crate::define::is_of_definition;
+use crate::failure::{Failure, Result};
 use crate::migration::Migration;
 use crate::work::ImportTransaction;
 use crate::{carry, counters, load};
@@ -45,6 +46,27 @@ struct Attempt<'a> {
     selected: Vec<&'a PartChange>,
     definitions: Definitions,
     refusals: Refusals,
+}
+
+impl Attempt<'_> {
+    /// Blames the changes that bring rows for a failure of the whole entry, so that the others are followed.
+    fn refuse_rows(&self, failure: Failure) -> Result<Refusals> {
+        let mut refusals = Refusals::new();
+        for part in self.selected.iter().filter_map(|change| change.after()) {
+            let has_rows = matches!(
+                part.kind,
+                PartKind::Table(_) | PartKind::Column { .. } | PartKind::Rows
+            );
+            if has_rows && !self.refusals.contains_key(&part.id) {
+                refusals.insert(part.id.clone(), failure.reason());
+            }
+        }
+        if refusals.is_empty() {
+            Err(failure)
+        } else {
+            Ok(refusals)
+        }
+    }
 }
 
 impl Migration {
@@ -110,7 +132,10 @@ impl Migration {
             refusals: Refusals::new(),
         };
         loop {
-            let refusals = Box::pin(self.attempt(&attempt)).await?;
+            let refusals = match Box::pin(self.attempt(&attempt)).await {
+                Err(failure) if is_of_definition(&failure) => attempt.refuse_rows(failure)?,
+                attempted => attempted?,
+            };
             if refusals.is_empty() {
                 return Ok(());
             }
@@ -166,12 +191,7 @@ impl Migration {
         let mut seen = attempt.found.clone();
         seen.changes.retain(|change| !is_refused(change));
         let refreshed = selection::refreshed(&work, &open);
-        let mut unchanged = earlier.carried.clone();
-        unchanged.followed = work.source.carried.followed;
-        if work.statements.transaction.draft().changes().len() == 1
-            && work.source.carried == unchanged
-            && refreshed.is_empty()
-        {
+        if refreshed.is_empty() && changes_nothing(&work, &before, &earlier) {
             drop(work);
             note_followed(agent, seen, None).await?;
             return Ok(refusals);
@@ -243,6 +263,16 @@ impl Migration {
         counters::take_for(&mut work, attempt.agent, &gained).await?;
         Ok(work)
     }
+}
+
+/// Whether an entry would have nothing but its mark, as if the data cluster had the changes already.
+fn changes_nothing(work: &ImportTransaction, before: &Schema, earlier: &Source) -> bool {
+    let mut carried = work.source.carried.clone();
+    carried.followed = earlier.carried.followed;
+    let mut after = Schema::clone(&work.schema());
+    after.version = before.version;
+    after.source.clone_from(&before.source);
+    carried == earlier.carried && after == *before
 }
 
 async fn note_followed(
