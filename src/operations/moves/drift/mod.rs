@@ -78,7 +78,10 @@ impl Migration {
         if agent.0.engine() != EngineKind::Postgres
             || self.replica_state(&source)? != Some(ReplicaState::InSync)
             || source.share.arrival.is_some()
-            || agent.0.format() < Format::V0_7
+            || agent
+                .0
+                .agent()
+                .is_none_or(|link| link.format() < Format::V0_7)
             || self.site.cluster.log.node.catalog().common_format() < Format::V0_7
         {
             return Ok(false);
