@@ -219,11 +219,7 @@ impl SourceService {
             | SourceRequest::NoteFollowed(_)
             | SourceRequest::Roles => self.answer_on_drift(cluster, &request).await,
             SourceRequest::CheckRepair(schema) => self.check_repair(cluster, &schema).await,
-            SourceRequest::AllowRepair | SourceRequest::AllowRefill(_) => {
-                Err(SourceError::Refused(
-                    "the source can be repaired once all nodes are upgraded".to_owned(),
-                ))
-            }
+            SourceRequest::AllowRepair | SourceRequest::AllowRefill(_) => Err(lacks_permit()),
             SourceRequest::ForbidRepair => Ok(SourceAnswer::Done),
             request => {
                 let mut connection = self.connection().await?;
@@ -614,6 +610,11 @@ async fn restore_losses(
         found.extend(missing.map(|view| absence("view", &view.name)));
     }
     Ok(SourceAnswer::Findings(found))
+}
+
+/// The answer to a leader of 0.6.0, which asks for a repair without a permit.
+fn lacks_permit() -> SourceError {
+    SourceError::Refused("the source can be repaired once all nodes are upgraded".to_owned())
 }
 
 async fn expect_claim(

@@ -34,14 +34,14 @@ use crate::layout::{StoredColumn, Syntax};
 use crate::shard::Shard;
 
 /// The names of the entries that do not depend on the engine.
-pub(crate) mod entry {
+pub mod entry {
     pub(crate) const CLAIM: &str = "claim";
     /// Takes the place of [`CLAIM`] in a mirror, and has its data cluster once that is known.
     pub(crate) const MIRROR: &str = "mirror";
     /// Its number is the highest that a step has had.
     pub(crate) const SWITCH: &str = "switch";
     /// Exists while the tables are a replica. Its number is the applied index.
-    pub(crate) const POSITION: &str = "position";
+    pub const POSITION: &str = "position";
     /// Replaces [`POSITION`] when a release begins, for the checks of a release that is repeated.
     pub(crate) const LAST_POSITION: &str = "last position";
     /// Replaces [`POSITION`] while a mirror has only a part of a copy.

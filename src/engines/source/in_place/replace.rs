@@ -32,6 +32,7 @@ impl Writer {
         permit: Option<&Permit>,
         saver: &mut dyn RowSaver,
     ) -> Result<()> {
+        let permit = permit.filter(|permit| permit.is_for(self.tables.database));
         let schema = copy.schema().clone();
         let position = copy.log_position();
         let syntax = self.connection().syntax();

@@ -828,7 +828,6 @@ impl WriteConnection for Writer {
         permit: Option<&Permit>,
         saver: &mut dyn RowSaver,
     ) -> Result<()> {
-        let permit = permit.filter(|permit| permit.is_for(self.tables.database));
         self.take_copy(copy, permit, saver).await
     }
 
