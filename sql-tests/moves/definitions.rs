@@ -153,6 +153,23 @@ async fn parameters_of_large_indexes() {
     }
 }
 
+async fn virtual_column() {
+    let postgres = Postgres::of_version(18);
+    let role = "CREATE ROLE app LOGIN; GRANT SET ON PARAMETER session_replication_role TO app";
+    directly(&superuser(&postgres), role).await;
+    let server = Server::Postgres(postgres);
+    let source = server.create("shop").await;
+    let mirror = server.create("copy").await;
+    let table =
+        "CREATE TABLE t (id int PRIMARY KEY, twice int GENERATED ALWAYS AS (id * 2) VIRTUAL)";
+    directly(&source, table).await;
+    let mut proxy = Proxied::start(&source, &[&mirror]).await;
+    let data = format!("--data={}", proxy.data().display());
+    refused(proxy.release(&[&data]), "VIRTUAL of column twice");
+    let accepted = proxy.release(&[&data, "--accept=missing-objects"]);
+    accepted.expect("both are released");
+}
+
 /// The index was created without strict mode, in which the server refuses it for the table's row.
 async fn refused_undo() {
     let server = Mysql::start();
@@ -242,4 +259,9 @@ tests! {
     index_of_a_large_table_is_built_with_its_parameters: parameters_of_large_indexes().await,
     index_that_an_undo_cannot_create_is_not_forgotten: refused_undo().await,
     sqlite_keeps_what_a_conversion_does_not_name: conversions_in_sqlite().await,
+}
+
+tests! {
+    #![ignore = "run by ./test all"]
+    release_names_a_virtual_column_of_postgresql_18_nightly: virtual_column().await,
 }

@@ -7,11 +7,12 @@ relations AS MATERIALIZED (
     SELECT c.oid, nspname, relname::text, nspname || '.' || relname AS object, relkind, relowner, relacl, relrowsecurity
     FROM pg_catalog.pg_class c JOIN spaces n ON n.oid = relnamespace WHERE relkind IN ('r', 'p', 'v', 'm', 'S')),
 columns AS MATERIALIZED (
-    SELECT attrelid, attnum, attname::text, attnotnull, attacl FROM pg_catalog.pg_attribute JOIN relations r ON r.oid = attrelid
+    SELECT attrelid, attnum, attname::text, attnotnull, attgenerated, attacl FROM pg_catalog.pg_attribute JOIN relations r ON r.oid = attrelid
     WHERE attnum > 0 AND NOT attisdropped AND relkind <> 'S'),
 parts (relation, kind, name, need) AS (
     SELECT attrelid, 'column ', attname, 'm' FROM columns
     UNION ALL SELECT attrelid, 'NOT NULL of column ', attname, 'm' FROM columns WHERE attnotnull
+    UNION ALL SELECT attrelid, 'VIRTUAL of column ', attname, 'm' FROM columns WHERE attgenerated = 'v'
     UNION ALL SELECT attrelid, 'the default or expression of column ', attname,
         CASE WHEN pg_catalog.pg_get_expr(adbin, adrelid) ~ '^[(]*NULL' THEN 'i' ELSE 'm' END
         FROM columns JOIN pg_catalog.pg_attrdef ON (adrelid, adnum) = (attrelid, attnum)
