@@ -88,7 +88,10 @@ impl NodeServices {
 
     async fn ask_to_drop(&self, leader: NodeId, id: ClusterId) -> Result<Option<Vec<String>>> {
         let node = &self.parts.logs.node;
-        let Some(peers) = self.parts.peers.as_ref().filter(|_| leader != node.id()) else {
+        if leader == node.id() {
+            return Ok(None);
+        }
+        let Some(peers) = self.parts.peers.as_ref() else {
             return Ok(None);
         };
         node.catalog().require_format(Format::V0_7)?;

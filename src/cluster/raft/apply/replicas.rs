@@ -240,7 +240,9 @@ impl CommandMachine {
         cluster.absent.retain(|other, _| is_kept(other));
         // A followed source gets its next position from its cutover.
         let is_fed = |replica: &Replica| replica.state != ReplicaState::Followed;
-        if let Some(last) = last.filter(|_| replicas.get(&id).is_some_and(is_fed)) {
+        if let Some(last) = last
+            && replicas.get(&id).is_some_and(is_fed)
+        {
             cluster.absent.insert(id, last);
         }
         Ok(())
