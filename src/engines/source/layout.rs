@@ -226,9 +226,9 @@ impl StoredColumn {
         }
     }
 
-    /// Whether some stored values are read as NULL, as the invalid dates of MySQL are.
-    pub(crate) fn hides_values(&self) -> bool {
-        self.is_null != "{} IS NULL"
+    /// Whether some stored values are read as NULL, which only the invalid dates of MySQL are.
+    pub(crate) fn hides_values(&self, engine: EngineKind) -> bool {
+        engine == EngineKind::Mysql && self.is_null != "{} IS NULL"
     }
 
     /// The expression that reads the column.

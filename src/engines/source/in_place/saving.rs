@@ -57,7 +57,7 @@ impl SavedQuery {
         query.add_stored(table, &layout.columns);
         let engine = connection.syntax().engine;
         for (column, stored) in table.columns.iter().zip(layout.columns.iter()) {
-            if stored.hides_values() {
+            if stored.hides_values(engine) {
                 let text = StoredColumn::plain(&column.name, Type::Text);
                 query.add(&column.name, as_text(engine, &stored.name, ""), text);
             }
