@@ -118,10 +118,11 @@ async fn default(
     table: &ListedTable,
     field: &ListedColumn,
 ) -> Result<Option<Vec<u8>>> {
-    let shown_float = field
-        .constant()
-        .filter(|_| field.base == "float")
-        .and_then(float);
+    let shown_float = if field.base == "float" {
+        field.constant().and_then(float)
+    } else {
+        None
+    };
     if !field.has_doubtful_default() && shown_float.is_none() {
         return Ok(None);
     }

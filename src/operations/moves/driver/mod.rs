@@ -628,7 +628,7 @@ impl Driver {
         let is_on_standby = site
             .source()
             .is_ok_and(|source| source.phase == Phase::Standby);
-        let Some(schema) = site.schema().ok().filter(|_| is_on_standby) else {
+        let (true, Ok(schema)) = (is_on_standby, site.schema()) else {
             return false;
         };
         let mut has_answered = false;

@@ -104,7 +104,12 @@ impl DdlPlanner<'_> {
                 kinds: original.kinds.clone(),
                 target: -1,
             };
-            Some((copy, object.comment.clone().filter(|_| has_comments)))
+            let comment = if has_comments {
+                object.comment.clone()
+            } else {
+                None
+            };
+            Some((copy, comment))
         });
         copies.collect()
     }
