@@ -242,7 +242,8 @@ impl Databases<'_> {
                 match Box::pin(self.spare_used(&mut progress)).await {
                     Ok(()) => Box::pin(self.remove_quietly(progress)).await,
                     Err(error) => {
-                        let (database, reason) = (progress.name, explained(&error));
+                        let database = progress.name;
+                        let reason = explained(&error);
                         tracing::warn!(database, reason, "a database is not removed completely");
                     }
                 }
@@ -278,9 +279,10 @@ impl Databases<'_> {
         if self.catalog().clusters.contains_key(&standing.cluster) {
             let services = lead(self.node, standing.cluster).await?;
             let cluster = &services.manager()?.cluster;
-            let (end, schema) = (cluster.log.found_end(), cluster.schema_version()?);
             let position = standing.position.unwrap_or_default();
-            if position.applied <= end && position.schema <= schema {
+            if position.applied <= cluster.log.found_end()
+                && position.schema <= cluster.schema_version()?
+            {
                 return Ok(());
             }
         }
