@@ -19,6 +19,8 @@ use crate::harness::tests;
 
 const ITEMS: &str = "CREATE TABLE items (id int PRIMARY KEY); INSERT INTO items VALUES (1)";
 
+const COUNT: &str = "SELECT count(*) FROM items";
+
 const EXTERNAL: &str = "SELECT count(*) FROM pyql.replicas WHERE role IN ('source', 'mirror')";
 
 /// The message and the hint with which a statement fails.
@@ -86,8 +88,8 @@ async fn source_that_lacks_a_write(kind: Kind) {
     // The removal waits for a source that is catching up.
     moved.join(&init).await;
     moved.remove().await;
-    let all = "INSERT INTO items VALUES (4); SELECT count(*) FROM items";
-    assert_eq!(moved.direct().await.run(all).await, "4");
+    directly(&moved.url(), "INSERT INTO items VALUES (4)").await;
+    assert_eq!(directly(&moved.url(), COUNT).await, "4");
 }
 
 async fn dead_replicas() {
@@ -150,8 +152,8 @@ async fn drop_through_another_node() {
     refused(refusal(&admin, drop).await, "view one is left out");
     becomes(&client, "DROP VIEW one; INSERT INTO items VALUES (2)", "").await;
     run(&admin, drop).await;
-    let all = "INSERT INTO items VALUES (3); SELECT count(*) FROM items";
-    assert_eq!(directly(&url, all).await, "3");
+    directly(&url, "INSERT INTO items VALUES (3)").await;
+    assert_eq!(directly(&url, COUNT).await, "3");
 }
 
 fn as_superuser(url: &str) -> String {

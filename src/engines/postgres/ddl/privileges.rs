@@ -229,7 +229,7 @@ pub(crate) fn repetition(
 ) -> Vec<String> {
     let access = Access::of(oid, schema, server);
     let granted = Securable::find(oid, schema, context).and_then(|object| object.granted);
-    let Some((kind, on, owner)) = granted.filter(|_| access.is_ready()) else {
+    let (Some((kind, on, owner)), true) = (granted, access.is_ready()) else {
         return Vec::new();
     };
     let is_user = |role: &Role| matches!(role, Role::User(_));

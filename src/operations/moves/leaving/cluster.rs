@@ -137,7 +137,7 @@ impl Migration {
     /// Adds what the mirrors lack of a source that has all writes, by the catalogs of their servers.
     async fn compare_with_source(&self, all: &mut [Rehearsed]) -> Result<()> {
         let has_catalog = all.iter().any(|database| database.losses.catalog.is_some());
-        let Some(source) = self.site.source().ok().filter(|_| has_catalog) else {
+        let (true, Ok(source)) = (has_catalog, self.site.source()) else {
             return Ok(());
         };
         let state = self.replica_state(&source)?;
@@ -242,13 +242,16 @@ impl ClusterExit<'_> {
         let source = self.migration.site.source()?;
         let mut has_all_writes = true;
         let is_served = source.phase == Phase::Serving && !source.is_joining();
-        if let Some(leaver) = self.leavers.first().filter(|_| is_served) {
+        if is_served && let Some(leaver) = self.leavers.first() {
             has_all_writes = self.migration.is_current(leaver).await?;
         }
         let is_away = self.leavers.iter().any(Leaver::is_away);
         let parting = Box::pin(self.migration.prepare_parting(false, is_away)).await?;
         let id = self.leavers.first().map(|leaver| leaver.replica.id);
-        if let Some(id) = id.filter(|_| is_served && has_all_writes) {
+        if is_served
+            && has_all_writes
+            && let Some(id) = id
+        {
             // Only a replica in sync can begin to leave, so no acknowledged write gets past this.
             self.stop_leavers().await?;
             let state = self.migration.state_of(id);
@@ -448,8 +451,8 @@ impl ClusterExit<'_> {
         let catalog = self.migration.site.group.catalog();
         // The owner goes on with pyql after the removal of a mirror, and needs the password only there.
         let owner = catalog.cluster(definition.id).map(|entry| entry.owner);
-        let owner = owner.filter(|_| matches!(self.scope, Scope::Mirror(_)));
-        let is_owner = |user: &User| Some(user.id) == owner;
+        let goes_on = matches!(self.scope, Scope::Mirror(_));
+        let is_owner = |user: &User| goes_on && Some(user.id) == owner;
         let roles = Rehearsed::roles(all);
         if !all.is_empty() && !source.is_some_and(|source| source.hides_all()) {
             let notes = catalog.only_in_pyql(definition.id, schema, source, &roles, is_owner);

@@ -168,8 +168,10 @@ impl Migration {
         let endpoint = leaver.replica.endpoint;
         let earlier = catalog.joins.release_of(endpoint);
         let is_recorded = earlier.is_some_and(|release| release.cluster == cluster);
-        let owner = catalog.cluster(cluster).map(|entry| entry.owner);
-        let Some(owner) = owner.filter(|_| self.logs_departures() && !is_recorded) else {
+        if is_recorded || !self.logs_departures() {
+            return Ok(());
+        }
+        let Some(owner) = catalog.cluster(cluster).map(|entry| entry.owner) else {
             return Ok(());
         };
         let change = JoinChange::Release(ReleasedDatabase {
