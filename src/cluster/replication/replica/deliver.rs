@@ -230,15 +230,16 @@ impl Sender {
             } else {
                 replicas.runtime.sleep(SILENT_TOGETHER_MAX.get()).await;
             }
+            self.outwait_first_answer().await;
         };
         let position = tokio::select! {
             biased;
-            position = handle.endpoint.position() => Some(position.map_err(|fault| match fault {
+            position = handle.endpoint.position() => position.map_err(|fault| match fault {
                 // A lock says nothing about the rows, so it must not cause a copy.
                 Fault::Locked { message, .. } => Fault::Unreachable(message),
                 other => other,
-            })),
-            () = silence => None,
+            }),
+            () = silence => Err(Fault::Unreachable("it is silent".to_owned())),
         };
         let position = Box::pin(self.unless_ahead(position)).await?;
 

@@ -29,14 +29,14 @@ const ADVICE: &str = "Your databases have later writes than pyql's log, which is
     Do not restore them. `pyql doctor` says how to continue.";
 
 /// How long the first leader after a start waits for silent external replicas, before it serves.
-const FIRST_ANSWERS_MAX: Scaled = Scaled::from_secs(3);
+const FIRST_ANSWERS_MAX: Scaled = Scaled::from_secs(5);
 
 const FIRST_ANSWERS_POLL: Duration = Duration::from_millis(2);
 
 /// What a leader has done to find out whether its log has gone back.
 #[derive(Default)]
 pub(super) struct HistoryCheck {
-    /// The replicas that have told their position, or are known to be down.
+    /// The replicas that have told their position, or have failed to.
     answered: Mutex<BTreeSet<ReplicaId>>,
     /// Whether reads and writes fail because it has.
     has_stopped: Mutex<bool>,
@@ -148,20 +148,27 @@ impl Replicas {
 }
 
 impl Sender {
-    /// Passes a replica's answer on, unless it shows that the log has gone back. `None` stands for
-    /// silence. Waits while another replica may show that, or has shown it. Meanwhile this replica has no
-    /// position, and so gets no delivery, lease or read.
+    /// Completes when the silence of the replica no longer holds up the first leader after a start.
+    pub(super) async fn outwait_first_answer(&self) {
+        let Self { replicas, handle } = self;
+        let has_answered = replicas.history.answered.lock().contains(&handle.id);
+        if replicas.log.is_resumed() && !has_answered && self.is_guarded() {
+            let waited = replicas.runtime.now().since(replicas.opened);
+            let left = FIRST_ANSWERS_MAX.get().saturating_sub(waited);
+            replicas.runtime.sleep(left).await;
+        }
+    }
+
+    /// Passes a replica's answer on, unless it shows that the log has gone back. Waits while another
+    /// replica may show that, or has shown it. Meanwhile this replica has no position, and so gets no
+    /// delivery, lease or read.
     pub(super) async fn unless_ahead(
         &self,
-        answer: Option<Result<ReplicaPosition, Fault>>,
+        answer: Result<ReplicaPosition, Fault>,
     ) -> Result<ReplicaPosition, Fault> {
         let Self { replicas, handle } = self;
-        let is_silent = answer.is_none();
-        let silence = || Err(Fault::Unreachable("it is silent".to_owned()));
-        let checked = self.check_history(answer.unwrap_or_else(silence)).await;
-        if !is_silent {
-            replicas.history.answered.lock().insert(handle.id);
-        }
+        let checked = self.check_history(answer).await;
+        replicas.history.answered.lock().insert(handle.id);
         let position = checked?;
         replicas.await_first_answers().await;
         while replicas.stop_if_behind(Some(handle.id)) {
