@@ -100,7 +100,9 @@ async fn join_needs_consent() {
     let replaced = "CREATE OR REPLACE FUNCTION spy(int) RETURNS bool IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN true; END'";
     directly(&guest, replaced).await;
     assert_refused(&client, &insert("d")).await;
+    becomes(&client, "DELETE FROM items WHERE name = 'c'", "").await;
 
+    proxy.terminate();
     let data = format!("--data={}", proxy.data().display());
     proxy.release(&[&data]).expect("it is released");
     assert_eq!(traces(Kind::Postgres, &source).await, "0");
@@ -274,7 +276,10 @@ async fn mirror_of_other_users() {
 
     let endpoint = "SELECT endpoint FROM pyql.replicas WHERE engine = 'postgres'";
     let endpoint = answer(&client, endpoint).await;
-    run(&client, &format!("CALL pyql.remove('{endpoint}')")).await;
+    let remove = format!("CALL pyql.remove('{endpoint}')");
+    refused(failure(&client, &remove).await, "missing-objects");
+    let remove = format!("CALL pyql.remove('{endpoint}', '{{missing-objects}}')");
+    run(&client, &remove).await;
     becomes(&mirror, "SELECT to_regclass('pyql.source')", "NULL").await;
     assert_eq!(answer(&mirror, HAS_RUN).await, "f");
     let objects =
