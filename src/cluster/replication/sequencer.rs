@@ -558,10 +558,8 @@ impl SequencerTask {
         if let Some(user) = order.user {
             if !matches!(&order.content, CommitContent::Writes(writes) if writes.is_empty()) {
                 definition.schema.check_open()?;
-                // A restore waits for the locks of prepared transactions, so they must be able to end.
-                if !order.finishes_prepared() {
-                    self.restores.check(self.replicas.runtime.now())?;
-                }
+                let now = self.replicas.runtime.now();
+                self.restores.admit(now, order.finishes_prepared())?;
             }
             self.log
                 .node

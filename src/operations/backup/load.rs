@@ -110,7 +110,7 @@ pub(super) async fn load(
     match &target {
         RestoreTarget::Existing { id, .. } => {
             let cluster = services.group.parts.led(*id).ok_or_else(no_job)?;
-            job.stop_writes()?;
+            job.stop_writes().await?;
             let requested = Some((restore, &target));
             Box::pin(replace(job, requested, cluster.clone(), (staged, &schema))).await?;
             if let Ok(definition) = cluster.definition() {

@@ -80,7 +80,7 @@ async fn stop_writes(
     _: NoBody,
 ) -> RouteResult {
     let job = http.node.backups.find(&caller.user, id).map_err(failure)?;
-    job.stop_writes().map_err(failure)?;
+    job.stop_writes().await.map_err(failure)?;
     Ok(ok(&json!(job.progress())))
 }
 

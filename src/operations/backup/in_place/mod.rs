@@ -111,10 +111,10 @@ impl Request<'_> {
         permit(&cluster, &old, approval, found.clone())?;
 
         // Only now is it certain which rows the restore overwrites.
-        job.stop_writes()?;
+        job.stop_writes().await?;
         transaction.lock_tables().await?;
         let now = cluster.log.node.clock.now();
-        found.extend(unsaved_writes(&cluster, approval)?);
+        found.extend(unsaved_writes(job, &cluster, approval)?);
         let comparison = Comparison::open(self, &cluster, &matching).await?;
         found.extend(applying(&comparison, inexact).await?);
         let permit = permit(&cluster, &old, approval, found)?;
@@ -239,9 +239,10 @@ fn unaccepted(missing: &[Finding]) -> Error {
 }
 
 /// The finding for writes that the backup of the present state has missed.
-fn unsaved_writes(cluster: &DataCluster, approval: &Approval) -> Result<Vec<Finding>> {
+fn unsaved_writes(job: &Job, cluster: &DataCluster, approval: &Approval) -> Result<Vec<Finding>> {
     let last_write = cluster.definition()?.last_write;
-    if approval.saved.is_none_or(|saved| last_write <= saved) {
+    let is_complete = |saved| last_write <= saved || job.has_stopped_writes_after(saved);
+    if approval.saved.is_none_or(is_complete) {
         return Ok(Vec::new());
     }
     let text = "clients have written since the backup of the present state, so no backup has these writes. \
