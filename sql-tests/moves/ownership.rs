@@ -509,7 +509,12 @@ async fn copy_and_release_spare_a_replaced_table(moved: &Move, client: &Client) 
         "SELECT endpoint FROM pyql.replicas ORDER BY id DESC LIMIT 1",
     )
     .await;
-    run(client, &format!("CALL pyql.remove('{endpoint}')")).await;
+    let remove = format!("CALL pyql.remove('{endpoint}')");
+    let said = failure(client, &remove).await.expect_err("a table is lost");
+    assert!(said.contains("table:users"), "{said}");
+    let names = said.split('\'').nth(1).expect("it names the losses");
+    let accepted = remove.replace(')', &format!(", accept => '{names}')"));
+    run(client, &accepted).await;
     eventually("the source is released", async || {
         owner.answer("INSERT INTO late (id) VALUES (2)").await
     })

@@ -10,7 +10,7 @@ use pyql_catalog::change::SchemaChange;
 use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::{
-    Commit, Outcomes, PendingCommit, Result, Schemas, TableSearch, WriteConnection,
+    Commit, PendingCommit, Result, Schemas, TableSearch, WriteConnection,
 };
 use pyql_db_server::saving::RowSaver;
 use pyql_engine::StorageError;
@@ -64,7 +64,7 @@ pub(super) struct Writer {
     pub(super) lost_shapes: BTreeMap<TableId, u64>,
     /// The foreign keys of the tables that were not imported, as of the last such check.
     pub(super) outside_keys: Vec<ForeignKey>,
-    own: OwnTables,
+    pub(super) own: OwnTables,
     sequences: SequenceEntries,
     pub(super) batch: Batch,
     pub(super) undo: UndoLog,
@@ -439,17 +439,6 @@ impl Writer {
             self.batch.queue(connection, target, action, &rows).await?;
         }
         Ok(())
-    }
-
-    pub(super) async fn queue_outcomes(&mut self, outcomes: Outcomes) -> Result<()> {
-        let row = |(index, bytes): (Index, Vec<u8>)| {
-            vec![Value::Int(index.0 as i64), Value::Bytes(bytes.into())]
-        };
-        let rows: Vec<_> = outcomes.into_iter().map(row).collect();
-        let connection = &mut *self.tables.connection;
-        self.batch
-            .queue(connection, &self.own.outcomes, Action::Insert, &rows)
-            .await
     }
 }
 
