@@ -240,7 +240,11 @@ const OWN: [&str; 6] = [
 ];
 
 async fn definitions() {
-    let shop = Shop::start(OBJECTS).await;
+    let mut shop = Shop::start(OBJECTS).await;
+    shop.proxy.log_filter = Some("warn,pyql_moves=info");
+    shop.proxy.restart().await;
+    shop.proxy.await_sync().await;
+    shop.client = shop.proxy.client().await;
     let client = &shop.client;
     for sql in OWN {
         run(client, sql).await;

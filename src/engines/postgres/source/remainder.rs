@@ -75,9 +75,8 @@ const PROPERTIES: &str = "
     UNION ALL
     SELECT NULL, format('materialized view %s is limited: %s', flat, CASE
         WHEN NOT has_table_privilege(oid, 'SELECT') THEN 'the user may not read it, so its rows are not copied'
-        WHEN NOT pg_has_role(relowner, 'USAGE') THEN 'the user does not own it, so pyql cannot refresh it after a cutover'
-        ELSE 'after a cutover, refresh it through pyql, which only reports a refresh in the source' END)
-    FROM relations WHERE relkind = 'm'
+        ELSE 'the user does not own it, so after a cutover you can only refresh it directly' END)
+    FROM relations WHERE relkind = 'm' AND NOT (has_table_privilege(oid, 'SELECT') AND pg_has_role(relowner, 'USAGE'))
     UNION ALL
     SELECT NULL, format('the privileges on %s are not carried: it has its default privileges in pyql', pg_describe_object(class, id, 0))
     FROM (SELECT tableoid, oid, typacl FROM pg_type
