@@ -139,15 +139,16 @@ async fn roles(shop: &Shop) {
             "f",
         ),
         ("", "later", "t"),
-        (
-            "DROP OWNED BY later; DROP ROLE later; CREATE ROLE later",
-            "later",
-            "f",
-        ),
     ] {
         directly(&shop.admin, change).await;
         becomes(&shop.client, &may(role), expected).await;
     }
+    // The mirror is on the same server, and has got the grant too.
+    let of_mirror = shop.admin.replace("/shop", "/copy");
+    directly(&of_mirror, "DROP OWNED BY later").await;
+    let again = "DROP OWNED BY later; DROP ROLE later; CREATE ROLE later";
+    directly(&shop.admin, again).await;
+    becomes(&shop.client, &may("later"), "f").await;
     let defaults = "ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO staff";
     let count = "SELECT count(*) FROM pg_default_acl";
     shop.follows(defaults, count, "1").await;
