@@ -5,7 +5,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::{Kind, Move, STATE, failure, refused};
-use crate::harness::query::{answer, becomes, run};
+use crate::harness::query::{becomes, run};
 use crate::harness::sampling::rotate;
 use crate::harness::tests;
 
@@ -75,8 +75,8 @@ async fn direct_writes(kind: Kind) {
         failure(&client, "CALL pyql.repair_source()").await,
         "still quarantined",
     );
-    let reasons = answer(&client, "SELECT reason FROM pyql.replicas").await;
-    assert!(reasons.contains("cannot be saved"), "{reasons}");
+    let reason = "SELECT error LIKE '%cannot be saved%' FROM pyql.source";
+    becomes(&client, reason, "t").await;
     assert_eq!(direct.run(counts).await, format!("3 {}", MANY + 3));
     std::fs::remove_file(&directory).expect("it can be removed");
 
