@@ -20,6 +20,8 @@ struct Shop {
     mirror: String,
     /// The superuser's URL of the source.
     admin: String,
+    /// The length of the proxy's log when all replicas were in sync.
+    logged: usize,
     _server: Server,
 }
 
@@ -34,6 +36,7 @@ impl Shop {
         let proxy = Proxied::start(&source, &[&mirror]).await;
         Shop {
             client: proxy.client().await,
+            logged: proxy.log.text().len(),
             proxy,
             source,
             mirror,
@@ -52,7 +55,7 @@ impl Shop {
     async fn assert_undisturbed(&self) {
         run(&self.client, "CALL pyql.verify()").await;
         let log = self.proxy.log.text();
-        assert!(!log.contains("out of sync"), "{log}");
+        assert!(!log[self.logged..].contains("out of sync"), "{log}");
     }
 
     /// The number of log entries that have followed direct changes since the proxy's start.
@@ -245,6 +248,7 @@ async fn definitions() {
     shop.proxy.log_filter = Some("warn,pyql_moves=info");
     shop.proxy.restart().await;
     shop.proxy.await_sync().await;
+    shop.logged = shop.proxy.log.text().len();
     shop.client = shop.proxy.client().await;
     let client = &shop.client;
     for sql in OWN {
