@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pyql_catalog::schema::{PrimaryKey, Schema};
+use pyql_catalog::schema::{PrimaryKey, Schema, Table};
 use pyql_db_server::connection::Result;
 use pyql_engine::release::Losses;
 use pyql_engine::server_catalog::{Need, ServerCatalog};
@@ -18,7 +18,7 @@ const TABLES: &str = "SELECT nspname || '.' || relname, c.oid::text FROM pg_cata
 const HAS_EVENT_TRIGGER: &str =
     "SELECT evtname::text FROM pg_catalog.pg_event_trigger WHERE evtenabled <> 'D' LIMIT 1";
 
-/// A mirror's objects before its release.
+/// A mirror's objects before its release, without the parts of tables that pyql has created.
 pub(super) struct Before {
     catalog: ServerCatalog,
     tables: BTreeMap<String, String>,
@@ -64,15 +64,36 @@ fn names(schema: &Schema) -> BTreeSet<(String, String)> {
     all
 }
 
+/// The name of a table in a [`ServerCatalog`].
+fn object_name(table: &Table) -> String {
+    format!("{}.{}", table.namespace.name(), table.name)
+}
+
 impl Editor<'_> {
     async fn table_oids(&mut self) -> Result<BTreeMap<String, String>> {
         let rows = self.connection.texts::<2>(TABLES).await?;
         Ok(rows.into_iter().map(|[name, oid]| (name, oid)).collect())
     }
 
+    /// `schema` is the mirror's. The account answers for its parts, some of which a release converts.
     pub(super) async fn read_before(&mut self, schema: &Schema) -> Result<Before> {
+        let mut catalog = list(self.connection, Some(schema)).await?;
+        for table in schema.tables.values() {
+            let mut known: BTreeSet<&str> = table.relations().map(|index| index.name).collect();
+            known.extend(table.checks.iter().map(|check| check.name.as_str()));
+            known.extend(table.foreign_keys.iter().map(|key| key.name.as_str()));
+            let triggers = schema.triggers_of(table.id).iter();
+            known.extend(triggers.map(|trigger| trigger.name.as_str()));
+            let is_owners = |part: &str| match part.split_once(' ') {
+                Some(("constraint" | "index" | "trigger", name)) => !known.contains(name),
+                _ => !part.contains("of column ") && !part.starts_with("column "),
+            };
+            if let Some(parts) = catalog.0.get_mut(&object_name(table)) {
+                parts.retain(|part, _| is_owners(part));
+            }
+        }
         Ok(Before {
-            catalog: list(self.connection, Some(schema)).await?,
+            catalog,
             tables: self.table_oids().await?,
         })
     }
@@ -134,7 +155,7 @@ impl Editor<'_> {
                 let triggers = triggers.filter(|trigger| has(Part::Trigger(id, trigger.id)));
                 parts.extend(triggers.map(|trigger| format!("trigger {}", trigger.name)));
             }
-            let object = format!("{}.{}", table.namespace.name(), table.name);
+            let object = object_name(table);
             for part in parts {
                 catalog.add(object.clone(), part, Need::Meaning);
             }

@@ -83,7 +83,7 @@ impl Editor<'_> {
         if self.connection.is_mirror {
             // This locks all tables, so that no later step fails for that reason.
             own_tables::unfence(self.connection).await?;
-            before = Some(self.read_before(whole).await?);
+            before = Some(self.read_before(stored).await?);
         }
         for part in parts::all(tables) {
             if matches!(part, Part::LookupIndex(..) | Part::RowIdentity(_)) {
