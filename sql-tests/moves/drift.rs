@@ -436,6 +436,13 @@ async fn children_after_a_cutover() {
     assert_eq!(owner.run("TABLE capitals").await, "2 a");
     owner.run("INSERT INTO unrelated VALUES (1)").await;
     assert_eq!(answer(&client, "TABLE unrelated").await, "42P01");
+
+    // A renamed child is copied again, unless that would lose a view.
+    run(&client, "CREATE VIEW states AS SELECT state FROM capitals").await;
+    owner.run("ALTER TABLE capitals RENAME TO seats").await;
+    becomes(&client, "TABLE cities", "55000").await;
+    owner.run("DROP VIEW states").await;
+    becomes(&client, "TABLE seats", "2 a").await;
 }
 
 tests! {

@@ -182,8 +182,31 @@ async fn clear_table<'a>(
         let sql = format!("ALTER TABLE {parent} DETACH PARTITION {table}");
         work.statements.define(&sql).await?;
     }
+    if let (Some(id), Some(_)) = (id, new) {
+        expect_no_dependants(work, old, id)?;
+    }
     drop_part(work, old).await?;
     Ok(new)
+}
+
+/// Fails if a view or a foreign key would go with a table that is only dropped to be copied again.
+fn expect_no_dependants(work: &ImportTransaction, table: &Part, id: TableId) -> Result<()> {
+    let schema = work.schema();
+    let dropping = work
+        .statements
+        .plan(table.drop.as_deref().unwrap_or_default())?;
+    for step in &dropping.changes {
+        let dependant = match step {
+            SchemaChange::DropView(view) => *view,
+            SchemaChange::DropConstraint { table, .. } => *table,
+            _ => continue,
+        };
+        if !schema.ancestry(dependant).contains(&id) {
+            let (kind, name, _) = schema.describe(dependant.0);
+            return Err(Failure::refused(format!("{kind} {name} depends on it")));
+        }
+    }
+    Ok(())
 }
 
 async fn rename(work: &mut ImportTransaction, old: &Part, new: &Part) -> Result<()> {
