@@ -153,6 +153,10 @@ impl Job {
     /// Refuses the writes of clients to the database that a restore overwrites, for as long as the
     /// job's own client goes on. Fails unless the user may overwrite that database.
     pub async fn stop_writes(&self) -> Result<()> {
+        // A clone fills a database that has no clients yet.
+        if matches!(self.request, JobRequest::Clone(_)) {
+            return Ok(());
+        }
         let (JobRequest::Restore(restore), false) = (&self.request, self.has_ended()) else {
             return Err(wrong_call());
         };
