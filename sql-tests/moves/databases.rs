@@ -717,7 +717,8 @@ async fn three_proxies() {
     for proxy in &mut three.0 {
         proxy.flags.push(format!("--db={blog}"));
         proxy.restart().await;
-        says(proxy, "Database blog is ready").await;
+        // The catalog tells the later proxies that the first has taken it over, so they start with it.
+        says(proxy, &format!(":{}/blog\n", proxy.pg)).await;
     }
     becomes(
         &three.0[0].admin().await,

@@ -52,8 +52,14 @@ impl<'a> Records<'a> {
         Ok(())
     }
 
-    /// Uses the running node from now on.
-    pub(super) fn follow(&self, system: &Arc<GroupServices>) {
+    /// Uses the running node from now on, once it has applied the records that its stopped log had.
+    pub(super) async fn follow(&self, system: &Arc<GroupServices>) {
+        while system.catalog().nodes.len() > 1
+            && let Err(error) = system.admin().catch_up().await
+        {
+            tracing::warn!(%error, "the proxy waits for the other nodes");
+            self.runtime.sleep(RETRY_PAUSE).await;
+        }
         self.system.get_or_init(|| system.clone());
     }
 

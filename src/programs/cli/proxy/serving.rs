@@ -183,7 +183,7 @@ impl<'a> Databases<'a> {
             runtime.sleep(RETRY_PAUSE).await;
         }
         let records = &self.settings.records;
-        records.follow(node.groups.system.following());
+        records.follow(node.groups.system.following()).await;
         records.log_files().await?;
         for progress in &records.all()? {
             self.drop_released(progress).await?;
