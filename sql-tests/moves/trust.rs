@@ -189,6 +189,25 @@ async fn later_code() {
     }
 }
 
+/// The owner of a database, such as the role that has created it, can put its schema before `pg_catalog`.
+async fn owner_of_database() {
+    let (mut server, source) = shop().await;
+    let owner = "ALTER DATABASE shop OWNER TO guest";
+    directly(&superuser(server.postgres()), owner).await;
+    let mut proxy = Proxied::start(&source, &[]).await;
+    proxy.terminate();
+    let objects = format!(
+        "{COUNTING}; CREATE DOMAIN public.record AS int CHECK (public.visit());
+        CREATE FUNCTION same(int, int) RETURNS bool LANGUAGE sql AS 'SELECT public.visit()';
+        CREATE OPERATOR public.= (leftarg = int, rightarg = int, function = same);
+        ALTER DATABASE shop SET search_path = public, pg_catalog"
+    );
+    directly(&as_role("guest", &source), &objects).await;
+    proxy.restart().await;
+    becomes(&proxy.client().await, &insert("b"), "").await;
+    assert_eq!(directly(&source, HAS_RUN).await, "f");
+}
+
 async fn hidden_rows() {
     const COPIES: &str = "SELECT count(*) FROM pyql.source_rows";
     let (server, source) = shop().await;
@@ -292,6 +311,7 @@ tests! {
     proxy_joins_only_trusted_owners: join_needs_consent().await,
     agent_joins_only_trusted_owners: agent_needs_consent().await,
     later_code_of_untrusted_role_does_not_run: later_code().await,
+    search_path_of_untrusted_owner_is_ignored: owner_of_database().await,
     own_tables_show_no_hidden_rows: hidden_rows().await,
     security_definer_gets_its_owner_or_is_refused: definers().await,
     mirror_lends_no_privileges_to_other_users: mirror_of_other_users().await,

@@ -42,7 +42,7 @@ pub(crate) fn usual(until: Until) -> String {
         ["grantee", "pg_roles.oid", "p.proowner", "o.oprowner"].map(is_trusted);
     let real_grantee = real_role("grantee");
     format!(
-        r"{}; DO $path$ DECLARE schemas pg_catalog.name[] := pg_catalog.current_schemas(false); shared record; BEGIN
+        r"{}; DO $path$ DECLARE schemas pg_catalog.name[] := pg_catalog.current_schemas(false); shared pg_catalog.record; BEGIN
         PERFORM pg_catalog.set_config('search_path', 'pg_catalog', {is_local});
         FOR shared IN SELECT oid, nspname, creators FROM pg_namespace, LATERAL (SELECT nspowner
             || ARRAY(SELECT grantee FROM aclexplode(nullif(nspacl, '{{}}')) WHERE privilege_type = 'CREATE')) AS listed (creators)
