@@ -296,7 +296,7 @@ async fn hand_over_to_sqlite() {
     );
 }
 
-/// The source has everything, so the losses of the mirror are only named.
+/// The source has everything, so the objects that the mirror lacks are only named. Its key needs consent.
 async fn mirror_beside_its_source() {
     let moved = Move::new(Kind::Postgres, "events", EVENTS).await;
     let server = Mysql::start();
@@ -305,7 +305,9 @@ async fn mirror_beside_its_source() {
     proxy.await_sync().await;
     proxy.terminate();
     let data = format!("--data={}", proxy.data().display());
-    for flags in [&[&data, "--dry-run"][..], &[&data]] {
+    refused(proxy.release(&[&data]), "needs --accept primary-key:pages,");
+    let accept = "--accept=primary-key:pages";
+    for flags in [&[&data, accept, "--dry-run"][..], &[&data, accept]] {
         let said = proxy.release(flags).expect("it is released");
         assert!(
             said.contains("the primary key of table pages is left out"),
