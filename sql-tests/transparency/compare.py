@@ -25,8 +25,8 @@ from regression import scheduled
 
 
 def trusted_owners(script):
-    """The flags with which an operator lets the functions and domains of a script's roles run as the proxy's user."""
-    roles = re.findall(r"(?i)\bCREATE (?:ROLE|USER|GROUP) (\w+)", script) + re.findall(r"(?i)\bOWNER TO (postgres)\b", script)
+    """The flags with which an operator lets the code of a script's other owners run as the proxy's user."""
+    roles = re.findall(r"(?i)\b(?:SET (?:LOCAL )?ROLE(?: TO)?|AUTHORIZATION|OWNER TO) '?(\w+)", script)
     return [f"--accept=trust:{role}" for role in sorted({role.lower() for role in roles})]
 
 
