@@ -318,6 +318,7 @@ impl AgentReplica {
             EndpointRequest::Describe => self.describe().await,
             EndpointRequest::WriteTo(location) => {
                 // The database joins as a mirror.
+                self.has_left.store(false, Ordering::Relaxed);
                 self.memory.forget(&self.runtime).await;
                 let stored = self.database.set_write_to(&location, &self.runtime).await;
                 stored
@@ -329,6 +330,8 @@ impl AgentReplica {
             {
                 Ok(EndpointAnswer::Done)
             }
+            // The leader has missed the answer.
+            EndpointRequest::Release(_) if self.has_left() => Ok(EndpointAnswer::Done),
             _ => self.serve_replica(call, copy_progress).await,
         }
     }

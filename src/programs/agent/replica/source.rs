@@ -263,14 +263,17 @@ impl AgentReplica {
         connection.forget_identity().await
     }
 
-    /// Fails for an emptied source, and if data clusters share the database, since a mirror's own
-    /// tables and locks exist only once.
+    /// Fails for an emptied source, for a late call to a database that was given back, and if data
+    /// clusters share the database, since a mirror's own tables and locks exist only once.
     pub(super) async fn check_may_mirror(&self, cluster: ClusterId) -> Result<(), Fault> {
         if self.memory.cluster().await == Some(cluster) {
             return Err(Fault::Tampered(
                 "the source has lost pyql's own tables: it was emptied, restored or released"
                     .to_owned(),
             ));
+        }
+        if self.has_left() {
+            return Err(Fault::Unreachable("the database was released".to_owned()));
         }
         let mut connection = self
             .database
