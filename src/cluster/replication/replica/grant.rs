@@ -125,6 +125,10 @@ impl Leases<'_> {
     pub async fn withhold(self, id: ReplicaId) -> Option<WithheldLease> {
         let replicas = self.replicas;
         let handle = replicas.handle(id)?;
+        // Its lease has ended before its release, and a call would make its database a mirror again.
+        if replicas.replica(id)?.state == ReplicaState::Released {
+            return None;
+        }
         handle.update(|status| status.lease.withhold());
         // The guard exists before the first await, so that a cancelled call does not withhold
         // leases for ever.

@@ -330,9 +330,12 @@ impl Replicas {
         handle
     }
 
-    /// All replicas that this node has opened, in any state, ordered by id.
+    /// All replicas that this node has opened, in any state, ordered by id. It leaves out a replica whose
+    /// database is being given back.
     pub fn handles(&self) -> Vec<Arc<ReplicaHandle>> {
-        self.handles.load().values().cloned().collect()
+        let handles = self.handles.load();
+        let served = handles.values().filter(|handle| !handle.is_given_back());
+        served.cloned().collect()
     }
 
     /// The replicas that are in sync according to the log.

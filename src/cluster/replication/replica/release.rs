@@ -129,6 +129,13 @@ impl Replicas {
 }
 
 impl ReplicaHandle {
+    /// Whether the database may be an ordinary one by now. Any call would make its agent open it as a new
+    /// mirror.
+    pub(super) fn is_given_back(&self) -> bool {
+        let stage = *self.release.borrow();
+        matches!(stage, ReleaseStage::Permitted | ReleaseStage::Confirmed)
+    }
+
     /// Does nothing unless the release is at the stage `from`, since its [`PendingRelease`] may be gone.
     fn advance_release(&self, from: ReleaseStage, to: ReleaseStage) -> bool {
         self.release.send_if_modified(|stage| {
