@@ -18,7 +18,6 @@ use pyql_types::name::joined;
 use super::connection::{SourceConnection, text};
 use super::fence::{SET_ASIDE, TRIGGERS};
 use super::requirements::may_silence_triggers;
-use crate::search_path::Until;
 
 const PARTS: &str = include_str!("parts.sql");
 
@@ -58,11 +57,13 @@ impl SourceConnection {
     /// Runs a query in the open transaction with an empty search path, so that the server prints all
     /// schemas, and finds no function of a user. Compiling it would take longer than running it.
     async fn catalog_texts<const N: usize>(&mut self, sql: &str) -> Result<Vec<[String; N]>> {
-        self.run("SET LOCAL search_path = ''; SET LOCAL jit = off")
-            .await?;
+        // Restoring the path costs less than finding it again.
+        let empty = "SELECT pg_catalog.set_config('pyql.path', pg_catalog.current_setting('search_path'), true); \
+            SET LOCAL search_path = ''; SET LOCAL jit = off";
+        self.run(empty).await?;
         let rows = self.texts(sql).await?;
-        let path = self.search_path(Until::TransactionEnds);
-        self.run(&path).await?;
+        self.run("SELECT set_config('search_path', current_setting('pyql.path'), true)")
+            .await?;
         Ok(rows)
     }
 
