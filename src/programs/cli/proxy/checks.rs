@@ -272,8 +272,9 @@ pub(super) async fn refuse_forgotten_peers(settings: &Settings<'_>) -> Result<()
     let mut is_shared = false;
     let known = settings.records.all()?;
     for progress in known.iter().filter(|known| known.stage == Stage::Serving) {
-        let log = stopped_state(data, progress.cluster, settings.runtime).await?;
-        let state = log.and_then(|log| log.cluster);
+        // A damaged log stops only its own database.
+        let log = stopped_state(data, progress.cluster, settings.runtime).await;
+        let state = log.ok().flatten().and_then(|log| log.cluster);
         is_shared |=
             state.is_some_and(|state| state.replicas.values().any(Replica::follows_leader));
     }

@@ -288,7 +288,11 @@ async fn start<'a>(
     checks::refuse_old_mirrors(settings).await?;
     let lock = directory::open(&config.data, settings.runtime)?;
     config.prepare_process()?;
-    settings.records.read_log().await?;
+    match settings.records.read_log().await {
+        // The node finds the damage too, and can then join the others anew.
+        Err(error) if settings.peers.is_some() => tracing::warn!(%error, "the log cannot be read"),
+        read => read?,
+    }
     checks::refuse_forgotten_peers(settings).await?;
     let all = startup::find(settings).await?;
     drop(lock);

@@ -60,8 +60,12 @@ impl WriterCheck {
             probed => probed?,
         }
         // The sessions of another cluster are not ours to end, and its marks keep the agent from writing.
-        let role = database.role(runtime).await;
-        if role.is_ok_and(|role| role.cluster() != progress.cluster) {
+        // The agent also refuses a pooler, which would keep the lock of the search for its next client.
+        let is_refused = match database.role(runtime).await {
+            Ok(role) => role.cluster() != progress.cluster,
+            Err(_) => database.engine.refuse_pooler(runtime).await.is_err(),
+        };
+        if is_refused {
             return Ok(false);
         }
         let watched = self.watch(database, runtime).await;
