@@ -199,7 +199,10 @@ impl<'a> TableEditor<'a> {
                 ClauseKind::Default,
                 self.new.default(last)?.as_deref(),
             );
-        } else if column.default.is_none() && self.sql.has_default(name) {
+        } else if column.default.is_none()
+            && last.is_some_and(|last| last.default.is_none())
+            && self.sql.has_default(name)
+        {
             let message = format!(
                 "column {name} has a default in the source that pyql has not imported, and so cannot convert: \
                  drop that default first, and set it again afterwards"
