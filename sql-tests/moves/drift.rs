@@ -159,7 +159,7 @@ async fn roles(shop: &Shop) {
     shop.follows(undone, count, "0").await;
 }
 
-const OBJECTS: &str = "CREATE TYPE mood AS ENUM ('glad', 'sad'); CREATE SEQUENCE numbers;
+const OBJECTS: &str = "CREATE TYPE mood AS ENUM ('glad', 'sad'); CREATE SEQUENCE numbers; CREATE SCHEMA spare;
     CREATE TABLE users (id int PRIMARY KEY, name text NOT NULL DEFAULT 'none' CHECK (name <> ''), mood mood);
     CREATE TABLE posts (id int PRIMARY KEY, author int); INSERT INTO users VALUES (1, 'ann', 'sad');
     CREATE FUNCTION answer() RETURNS int LANGUAGE sql AS 'SELECT 1';
@@ -171,7 +171,7 @@ const SHOUT: &str = "CREATE FUNCTION loud(text) RETURNS text LANGUAGE sql AS 'SE
     CREATE TRIGGER shout BEFORE UPDATE ON users FOR EACH ROW EXECUTE FUNCTION shout()";
 
 /// A direct change, a statement through pyql, and its answer once the change is followed.
-const FOLLOWED: [[&str; 3]; 15] = [
+const FOLLOWED: [[&str; 3]; 17] = [
     [
         "CREATE OR REPLACE FUNCTION answer() RETURNS int LANGUAGE sql AS 'SELECT 7'",
         "TABLE above",
@@ -225,6 +225,16 @@ const FOLLOWED: [[&str; 3]; 15] = [
         "ALTER SEQUENCE numbers INCREMENT 5",
         "SELECT increment_by FROM pg_sequences WHERE sequencename = 'numbers'",
         "5",
+    ],
+    [
+        "ALTER SEQUENCE numbers RENAME TO counts; ALTER SEQUENCE counts SET SCHEMA spare",
+        "SELECT schemaname FROM pg_sequences WHERE sequencename = 'counts'",
+        "spare",
+    ],
+    [
+        "GRANT USAGE ON TYPE mood TO clerk",
+        "SELECT cardinality(typacl) FROM pg_type WHERE typname = 'mood'",
+        "3",
     ],
     [
         "ALTER TABLE posts ADD FOREIGN KEY (author) REFERENCES users",

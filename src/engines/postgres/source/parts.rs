@@ -204,7 +204,13 @@ fn written_part(row: ListedPart, is_silent: bool, has_maintain: bool) -> Option<
         second,
         third,
     ] = row;
-    let kinds = [Kind::Table, Kind::Sequence, Kind::Routine, Kind::Namespace];
+    let kinds = [
+        Kind::Table,
+        Kind::Sequence,
+        Kind::Routine,
+        Kind::Namespace,
+        Kind::Type,
+    ];
     let future = kinds
         .into_iter()
         .find(|kind| word == "default grant" && name.as_bytes() == [*kind as u8]);

@@ -22,7 +22,7 @@ types AS (
 owned (home, place, writer, space, name, owner, list) AS (
     SELECT oid, concat('class', oid), writer, space, name, relowner, relacl FROM relations
     UNION ALL SELECT oid, concat('routine', oid), writer, NULL, concat('ROUTINE ', name), proowner, coalesce(proacl, acldefault('f', proowner)) FROM routines
-    UNION ALL SELECT oid, concat('type', oid), writer, NULL, concat('TYPE ', name), typowner, NULL FROM types
+    UNION ALL SELECT oid, concat('type', oid), writer, NULL, concat('TYPE ', name), typowner, coalesce(typacl, acldefault('T', typowner)) FROM types
     UNION ALL SELECT oid, concat('schema', oid), writer, NULL, format('SCHEMA %I', nspname), nspowner, nspacl FROM spaces),
 lists (home, place, writer, kind, space, name, field, owner, list) AS (
     SELECT home, place, writer, 'grant', space, name, NULL, owner, list FROM owned WHERE list IS NOT NULL

@@ -219,11 +219,12 @@ async fn rename(work: &mut ImportTransaction, old: &Part, new: &Part) -> Result<
     let object = object
         .trim_start_matches("DROP ")
         .trim_end_matches(" CASCADE");
-    let renaming = (old_name != name).then(|| format!("RENAME TO {name}"));
-    let moving = (old_space != space).then(|| format!("SET SCHEMA {space}"));
+    let [old_path, renamed_path] = [old_name, name].map(|name| format!("{old_space}.{name}"));
+    let renamed = object.replacen(&old_path, &renamed_path, 1);
+    let renaming = (old_name != name).then(|| format!("ALTER {object} RENAME TO {name}"));
+    let moving = (old_space != space).then(|| format!("ALTER {renamed} SET SCHEMA {space}"));
     if adopted(work, &old.subject).is_some() {
-        for action in renaming.into_iter().chain(moving) {
-            let sql = format!("ALTER {object} {action}");
+        for sql in renaming.into_iter().chain(moving) {
             work.statements.define(&sql).await?;
         }
     }
