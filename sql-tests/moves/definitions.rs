@@ -165,9 +165,8 @@ async fn virtual_column() {
     directly(&source, table).await;
     let mut proxy = Proxied::start(&source, &[&mirror]).await;
     let data = format!("--data={}", proxy.data().display());
-    refused(proxy.release(&[&data]), "VIRTUAL of column twice");
-    let accepted = proxy.release(&[&data, "--accept=missing-objects"]);
-    accepted.expect("both are released");
+    let said = proxy.release(&[&data]).expect("both are released");
+    assert!(said.contains("VIRTUAL of column twice"), "{said}");
 }
 
 /// The index was created without strict mode, in which the server refuses it for the table's row.
