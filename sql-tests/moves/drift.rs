@@ -419,6 +419,14 @@ async fn partitions() {
         "is a replica",
     );
 
+    // pyql can neither fence nor read the partition of another owner.
+    let foreign = "CREATE TABLE events_9 PARTITION OF events FOR VALUES IN (9)";
+    directly(&shop.admin, foreign).await;
+    let count = "SELECT count(*) FROM events WHERE day = 9";
+    becomes(&shop.client, count, "55000").await;
+    directly(&shop.admin, "ALTER TABLE events_9 OWNER TO app").await;
+    becomes(&shop.client, count, "0").await;
+
     // The job also removes old partitions. A detached one is its owner's again.
     let cleaning = "DROP TABLE events_1; ALTER TABLE visits DETACH PARTITION visits_1";
     let gone = "SELECT to_regclass('events_1'), to_regclass('visits_1')";

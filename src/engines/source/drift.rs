@@ -7,14 +7,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use pyql_base::error::SqlState;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Result;
-use pyql_engine::StorageError;
 use pyql_engine::ownership::ObjectName;
 use pyql_engine::position::LogPosition;
 use pyql_engine::source::message::{DirectChanges, Followed, SourceError, follows_direct_changes};
+use pyql_engine::{ErrorCode, StorageError};
 use pyql_introspection::access::Target;
 use pyql_introspection::parts::{Part, PartChange, PartKind};
 use pyql_types::id::{SchemaVersion, TableId};
@@ -25,6 +26,7 @@ use crate::in_place::check_tables;
 use crate::layout::Syntax;
 use crate::ownership::stored_schema;
 use crate::state::{self, entry};
+use crate::suspend::altered_tables;
 use crate::switch::run_each;
 use crate::watch::{GROUPS, Watch, WrittenPart};
 
@@ -40,10 +42,23 @@ fn group_entry(group: u32) -> String {
     format!("{} {group}", entry::SEEN)
 }
 
-/// The statement that removes all that was seen, so that the next look takes the catalog as it is.
+/// The statement that removes all that was seen, so that the next look takes the catalog as it is. It also
+/// removes the hashes of 0.6.0, which takes them anew after a rollback.
 pub(crate) fn forgetting(syntax: &Syntax) -> String {
     let entries = syntax.own("source");
-    format!("DELETE FROM {entries} WHERE name LIKE '{}%'", entry::SEEN)
+    let start = entry::SEEN;
+    format!("DELETE FROM {entries} WHERE name LIKE '{start}%' OR name = 'versions'")
+}
+
+/// The statement which records that the seen parts go with a version of the schema. An agent of 0.6.0
+/// applies schema changes without it.
+pub(crate) fn keeping_up(syntax: &Syntax, schema: SchemaVersion) -> String {
+    let entries = syntax.own("source");
+    let name = entry::SEEN;
+    format!(
+        "UPDATE {entries} SET number = {} WHERE name = '{name}'",
+        schema.0
+    )
 }
 
 /// Keeps other transactions from changing the seen parts.
@@ -117,7 +132,6 @@ async fn note_seen(connection: &mut dyn Connection, changes: &[PartChange]) -> R
         groups.entry(group).or_default().push(change);
     }
     let stored = seen_sums(connection).await?;
-    let syntax = connection.syntax();
     let mut statements = Vec::new();
     for (group, changes) in groups {
         let mut seen = BTreeMap::new();
@@ -131,7 +145,7 @@ async fn note_seen(connection: &mut dyn Connection, changes: &[PartChange]) -> R
         let parts: Vec<Part> = seen.into_values().collect();
         let sum: i64 = parts.iter().map(|part| part.digest).sum();
         let name = group_entry(group);
-        let put = state::put_statements(syntax, &name, sum.cast_unsigned(), &parts)?;
+        let put = state::change_statements(connection, &name, sum.cast_unsigned(), &parts).await?;
         statements.push(put);
     }
     if !statements.is_empty() {
@@ -148,7 +162,11 @@ pub(crate) async fn begin_watching(connection: &mut dyn Connection) -> Result<()
     }
     let syntax = connection.syntax();
     connection.run(syntax.begin_write).await?;
-    if !is_comparable(connection).await? {
+    lock(connection).await?;
+    let applied = applied_schema(connection).await?.0;
+    let stored = state::get::<String>(connection, entry::SEEN).await?;
+    let has_kept_up = stored.is_some_and(|(version, _)| version.cast_unsigned() == applied);
+    if !has_kept_up || !is_comparable(connection).await? {
         connection.run(&forgetting(syntax)).await?;
         let schema = stored_schema(connection).await?;
         let sums = [0; GROUPS as usize];
@@ -160,7 +178,7 @@ pub(crate) async fn begin_watching(connection: &mut dyn Connection) -> Result<()
         let added: Vec<_> = known.map(PartChange::Added).collect();
         note_seen(connection, &added).await?;
         let epoch = watch(connection)?.epoch().await?;
-        let put = state::put_statements(syntax, entry::SEEN, 0, &epoch)?;
+        let put = state::put_statements(syntax, entry::SEEN, applied, &epoch)?;
         connection.run(&put).await?;
     }
     connection.run("COMMIT").await.map(drop)
@@ -180,7 +198,7 @@ async fn applied_schema(connection: &mut dyn Connection) -> Result<SchemaVersion
     Ok(position.ok_or_else(lacks)?.1.schema)
 }
 
-/// Lists the direct changes. Fails while tables are lost or altered: a restore may be under way, and
+/// Lists the direct changes. Fails while tables are lost, altered or written: a restore may be under way, and
 /// nothing of it must be followed. The `last` changes have passed that check.
 pub(crate) async fn look(
     connection: &mut dyn Connection,
@@ -196,8 +214,13 @@ pub(crate) async fn look(
         connection.run(begin_read).await?;
         schema = applied_schema(connection).await?;
     }
-    let (changes, _) = differences(connection).await?;
+    let (mut changes, _) = differences(connection).await?;
+    // The import of the altered tables brings their columns.
+    if !changes.is_empty() && altered_tables(connection).await?.is_some() {
+        changes.retain(|change| !matches!(change.part().kind, PartKind::Column { .. }));
+    }
     if !changes.is_empty() && changes != last {
+        state::expect_fenced(connection).await?;
         let adopted = stored_schema(connection).await?;
         check_tables(connection, &adopted, &adopted).await?;
     }
@@ -214,7 +237,14 @@ pub(crate) async fn note_followed(
     let DirectChanges { schema, changes } = &followed.changes;
     if let Some([gained, given_up]) = &followed.tables {
         let fences = connection.missing_triggers(gained).await?;
-        run_each(connection, &fences, runtime).await?;
+        match run_each(connection, &fences, runtime).await {
+            Err(error)
+                if error.code() == Some(ErrorCode::Postgres(SqlState::INSUFFICIENT_PRIVILEGE)) =>
+            {
+                return Err(SourceError::Refused(error.to_string()));
+            }
+            fenced => fenced?,
+        }
         unfence(connection, given_up).await?;
     }
     let syntax = connection.syntax();

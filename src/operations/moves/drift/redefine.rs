@@ -80,9 +80,13 @@ pub(super) async fn follow(
     }
     let mut failed = Vec::new();
     for part in wanted {
-        if !add_tasks(work, definitions, part, &mut tasks) {
-            let refusal = definitions.report.refusal_of(&part.object).cloned();
-            failed.push((part, refusal.unwrap_or("it has no such object".to_owned())));
+        // The report refuses a table that the agent may not fence, for example.
+        if let Some(refusal) = definitions.report.refusal_of(&part.object)
+            && matches!(part.kind, PartKind::Table(_))
+        {
+            failed.push((part, refusal.clone()));
+        } else if !add_tasks(work, definitions, part, &mut tasks) {
+            failed.push((part, "the import lacks its definition".to_owned()));
         }
     }
     add_named(work, definitions, &mut tasks)?;
