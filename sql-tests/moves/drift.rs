@@ -157,6 +157,11 @@ async fn roles(shop: &Shop) {
     shop.follows(defaults, count, "1").await;
     let undone = "ALTER DEFAULT PRIVILEGES REVOKE SELECT ON TABLES FROM staff";
     shop.follows(undone, count, "0").await;
+    let closed = "ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC";
+    shop.follows(closed, count, "1").await;
+    let later = "CREATE FUNCTION two() RETURNS int LANGUAGE sql AS 'SELECT 2';
+        SELECT has_function_privilege('clerk', 'two()', 'EXECUTE')";
+    assert_eq!(answer(&shop.client, later).await, "f");
 }
 
 const OBJECTS: &str = "CREATE TYPE mood AS ENUM ('glad', 'sad'); CREATE SEQUENCE numbers; CREATE SCHEMA spare;

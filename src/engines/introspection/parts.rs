@@ -70,6 +70,8 @@ pub enum PartKind {
     Owner(String),
     /// What one role has granted to another.
     Grant(GrantPart),
+    /// What PUBLIC would get on new objects, if default privileges had not revoked it.
+    Withheld(GrantPart),
     /// A role of the server by its name, with its attributes and memberships.
     Role(String),
 }

@@ -213,7 +213,7 @@ fn written_part(row: ListedPart, is_silent: bool, has_maintain: bool) -> Option<
     ];
     let future = kinds
         .into_iter()
-        .find(|kind| word == "default grant" && name.as_bytes() == [*kind as u8]);
+        .find(|kind| word.starts_with("default ") && name.as_bytes() == [*kind as u8]);
     let subject = match (future, given(space)) {
         (Some(kind), space) => Target::Future(space, kind),
         (None, Some(space)) if word != "default grant" => Target::Relation(space, name),
@@ -270,12 +270,17 @@ fn part_kind(
         _ => {
             let granted = third.split(' ').map(|word| word.trim_end_matches('*'));
             let grantable = third.split(' ').filter_map(|word| word.strip_suffix('*'));
-            PartKind::Grant(GrantPart {
+            let grant = GrantPart {
                 grantee: given(first),
                 grantor: given(second),
                 privileges: privileges(granted, has_maintain),
                 options: privileges(grantable, has_maintain),
-            })
+            };
+            if word == "default revocation" {
+                PartKind::Withheld(grant)
+            } else {
+                PartKind::Grant(grant)
+            }
         }
     }
 }

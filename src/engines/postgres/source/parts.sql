@@ -159,7 +159,15 @@ parts (home, place, detail, writer, kind, space, name, field, object, removal, b
     FROM lists, LATERAL (
         SELECT grantee, pg_get_userbyid(nullif(grantee, 0))::text, pg_get_userbyid(nullif(grantor, CASE kind WHEN 'grant' THEN owner END))::text,
             string_agg(concat(privilege_type, CASE WHEN is_grantable THEN '*' END), ' ' ORDER BY privilege_type)
-        FROM aclexplode(CASE WHEN cardinality(list) > 0 THEN list END) WHERE grantee <> owner GROUP BY grantee, grantor) AS g (grantee, holder, giver, words)
+        FROM aclexplode(CASE WHEN cardinality(list) > 0 THEN list END)
+        WHERE grantee <> owner AND NOT (grantee = 0 AND kind = 'default grant' AND space IS NULL AND name IN ('f', 'T'))
+        GROUP BY grantee, grantor) AS g (grantee, holder, giver, words)
+    UNION ALL
+    -- PUBLIC may use new routines and types unless a list of default privileges lacks it.
+    SELECT home, place, 'withheld', writer, 'default revocation', space, name, NULL, concat('grant on ', name), NULL, '',
+        NULL, pg_get_userbyid(owner)::text, CASE name WHEN 'f' THEN 'EXECUTE' ELSE 'USAGE' END
+    FROM lists WHERE kind = 'default grant' AND space IS NULL AND name IN ('f', 'T')
+        AND NOT EXISTS (SELECT FROM aclexplode(CASE WHEN cardinality(list) > 0 THEN list END) WHERE grantee = 0)
     UNION ALL
     SELECT r.oid, concat('role', r.oid), '', NULL, 'role', NULL, concat('ROLE ', rolname), NULL, concat('role ', rolname), NULL,
         concat_ws(' ', rolname, rolsuper, rolinherit, rolcanlogin, rolconnlimit, extract(epoch FROM rolvaliduntil), rolbypassrls,

@@ -44,7 +44,9 @@ impl FollowedRoles {
 fn role_names(part: &Part) -> Vec<&String> {
     match &part.kind {
         PartKind::Owner(name) | PartKind::Role(name) => vec![name],
-        PartKind::Grant(grant) => grant.grantee.iter().chain(&grant.grantor).collect(),
+        PartKind::Grant(grant) | PartKind::Withheld(grant) => {
+            grant.grantee.iter().chain(&grant.grantor).collect()
+        }
         _ => Vec::new(),
     }
 }
@@ -261,7 +263,7 @@ impl Edits<'_> {
         adds: bool,
     ) -> Option<()> {
         let part = part?;
-        let PartKind::Grant(grant) = &part.kind else {
+        let (PartKind::Grant(grant) | PartKind::Withheld(grant)) = &part.kind else {
             return None;
         };
         let mut privileges = grant.privileges;
@@ -341,6 +343,8 @@ fn access_steps(
             let mut parts = change.before().into_iter().chain(change.after());
             let oid = parts.find_map(|part| grants::find(work, &part.subject));
             of_access.push((oid, change.before(), change.after()));
+        } else if matches!(change.part().kind, PartKind::Withheld(_)) {
+            of_access.push((None, change.after(), change.before()));
         }
     }
     for &(oid, old, new) in &of_access {
@@ -368,8 +372,13 @@ fn access_steps(
             steps.push(PrivilegeChange::Put(oid, Box::new(privileges)));
         }
     }
-    let defaults = edits.defaults.into_iter();
-    steps.extend(defaults.map(|(id, defaults)| PrivilegeChange::Defaults(id, Some(defaults))));
+    for (id, defaults) in edits.defaults {
+        let initial = DefaultGrants::initial(defaults.owner, defaults.namespace, defaults.kind);
+        let new = (!defaults.grants.is_like(&initial.grants)).then_some(defaults);
+        if schema.default_grants.get(&id) != new.as_ref() {
+            steps.push(PrivilegeChange::Defaults(id, new));
+        }
+    }
     let steps = steps.into_iter().map(SchemaChange::Privileges).collect();
     (steps, refusals)
 }

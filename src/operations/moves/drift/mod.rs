@@ -46,6 +46,8 @@ struct Attempt<'a> {
     selected: Vec<&'a PartChange>,
     definitions: Definitions,
     refusals: Refusals,
+    /// The objects that other changes keep from being used.
+    unimported: BTreeMap<u32, Unimported>,
 }
 
 impl Attempt<'_> {
@@ -96,12 +98,13 @@ impl Migration {
             return Ok(false);
         }
         *attempted = None;
-        if let Err(failure) = Box::pin(self.follow_changes(&agent, &found)).await {
+        if let Err(failure) = Box::pin(self.follow_changes(&agent, &found, BTreeMap::new())).await {
             // Definitions cannot be read while a table is locked. That must not delay a REVOKE.
             let mut revocations = found.clone();
             revocations.changes.retain(selection::only_revokes);
-            if !revocations.changes.is_empty() && source.carried.unimported.is_empty() {
-                Box::pin(self.follow_changes(&agent, &revocations)).await?;
+            if !revocations.changes.is_empty() {
+                let unimported = source.carried.unimported.clone();
+                Box::pin(self.follow_changes(&agent, &revocations, unimported)).await?;
             }
             return Err(failure);
         }
@@ -113,10 +116,15 @@ impl Migration {
     }
 
     /// Each round that meets changes which cannot be imported is undone, and the next leaves them out.
-    async fn follow_changes(&self, agent: &Agent, found: &DirectChanges) -> Result<()> {
+    async fn follow_changes(
+        &self,
+        agent: &Agent,
+        found: &DirectChanges,
+        unimported: BTreeMap<u32, Unimported>,
+    ) -> Result<()> {
         let work = self.begin_at(found).await?;
         let selected = selection::select(&work, &found.changes);
-        if selected.is_empty() && work.source.carried.unimported.is_empty() {
+        if selected.is_empty() && work.source.carried.unimported == unimported {
             return note_followed(agent, found.clone(), None).await;
         }
         let mut definitions = Definitions::default();
@@ -133,6 +141,7 @@ impl Migration {
             selected,
             definitions,
             refusals: Refusals::new(),
+            unimported,
         };
         loop {
             let refusals = match Box::pin(self.attempt(&attempt)).await {
@@ -290,7 +299,7 @@ async fn note_followed(
 /// The objects that the refused changes keep from being used. A view fails by itself if it reads one.
 fn unimported(work: &ImportTransaction, attempt: &Attempt<'_>) -> BTreeMap<u32, Unimported> {
     let schema = work.schema();
-    let mut all = BTreeMap::<u32, Unimported>::new();
+    let mut all = attempt.unimported.clone();
     for change in &attempt.selected {
         let part = change.part();
         let Some(reason) = attempt.refusals.get(&part.id) else {

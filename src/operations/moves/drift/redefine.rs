@@ -129,7 +129,7 @@ async fn clear<'a>(
     let old_kind = change.before().map(|old| &old.kind);
     match (&part.kind, change) {
         (PartKind::Rows | PartKind::Owner(_) | PartKind::Grant(_) | PartKind::Role(_), _) => {}
-        (PartKind::Column { .. } | PartKind::File, _) => {}
+        (PartKind::Column { .. } | PartKind::File | PartKind::Withheld(_), _) => {}
         (PartKind::Table(_), _) => return clear_table(work, change).await,
         (PartKind::Object(..), PartChange::Changed(old, _)) => {
             rename(work, old, part).await?;

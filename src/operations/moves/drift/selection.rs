@@ -141,11 +141,12 @@ fn tables<'a>(work: &ImportTransaction, changes: &[&'a PartChange]) -> Vec<&'a P
     }
 }
 
-/// Whether a change takes privileges away, and gives none.
+/// Whether a change takes privileges or rows away from roles, gives none, and needs no definitions.
 pub(super) fn only_revokes(change: &PartChange) -> bool {
     let kinds = [change.before(), change.after()].map(|part| part.map(|part| &part.kind));
     match kinds {
-        [Some(PartKind::Grant(_)), None] => true,
+        [Some(PartKind::Grant(_)), None] | [None, Some(PartKind::Withheld(_))] => true,
+        [None, Some(PartKind::Property(_))] => change.part().object.starts_with("row security "),
         [Some(PartKind::Grant(old)), Some(PartKind::Grant(new))] => {
             old.privileges.contains(new.privileges) && old.options.contains(new.options)
         }
