@@ -5,7 +5,7 @@ use pyql_db_server::connection::{Result, table_of};
 use pyql_engine::StorageError;
 use pyql_source::conversion::RowConversion;
 use pyql_source::engine::{Catalog, Queries};
-use pyql_source::layout::{Assignment, StoredColumn};
+use pyql_source::layout::{Assignment, Layout, StoredColumn};
 use pyql_source::migration::Migration;
 use pyql_types::name::joined;
 use pyql_types::{Type, Value};
@@ -60,15 +60,7 @@ async fn fill_rows(
     let mut select = layout.select();
     if pass == Pass::Missed {
         columns.push(StoredColumn::plain("", Type::Text));
-        let empty = successors
-            .iter()
-            .map(|(_, own)| format!("{} IS NULL", own.name));
-        select = format!(
-            "SELECT {}, {digest} AS _pyql_digest FROM {} WHERE {}",
-            layout.select_list(),
-            layout.name,
-            empty.collect::<Vec<_>>().join(" AND ")
-        );
+        select = missed_rows(&layout, &successors);
     }
     // An open query would lock a table without transactions against the writer.
     if !layout.has_transactions {
@@ -111,6 +103,20 @@ async fn fill_rows(
         session.run("COMMIT").await?;
     }
     reader.run("COMMIT").await.map(drop)
+}
+
+/// The query for the rows whose successors are all still empty, each with its digest.
+fn missed_rows(layout: &Layout, successors: &[(usize, StoredColumn)]) -> String {
+    let empty = successors
+        .iter()
+        .map(|(_, column)| format!("{} IS NULL", column.name));
+    format!(
+        "SELECT {}, {} AS _pyql_digest FROM {} WHERE {}",
+        layout.select_list(),
+        layout.digest(),
+        layout.name,
+        empty.collect::<Vec<_>>().join(" AND ")
+    )
 }
 
 fn unfit(column: &str) -> StorageError {
