@@ -18,6 +18,7 @@ use super::scope::MUST_DROP;
 use super::{Exit, Rehearsed, Scope, Stopped, leave, try_leaving};
 use crate::agent::Agent;
 use crate::attachment::{Parting, handed_over};
+use crate::cutover::refuse_unaccepted;
 use crate::failure::{Failure, Result, refuse_any};
 use crate::losses::{known_losses, left_out_of_source};
 use crate::migration::Migration;
@@ -36,6 +37,7 @@ const UNFENCE: &str = "stop its agent, and run `pyql release --force --db URL`";
 struct ClusterExit<'a> {
     migration: &'a mut Migration,
     scope: Scope,
+    consent: &'a Consent,
     leavers: Vec<Leaver>,
     /// The last write before the last rehearsal began.
     rehearsed_at: Index,
@@ -85,6 +87,7 @@ impl Migration {
             let mut exit = ClusterExit {
                 migration: self,
                 scope,
+                consent,
                 leavers,
                 rehearsed_at: definition.last_write,
                 halt: Halt::None,
@@ -129,7 +132,7 @@ impl Migration {
             // That was settled when its release was decided.
             Some(ReplicaState::Released) => Ok(true),
             // Without its agent, only the log can tell.
-            state if leaver.is_away() => Ok(state.is_some_and(|state| !state.needs_repair())),
+            state if leaver.is_away() => Ok(state.is_some_and(|state| !may_lack_writes(state))),
             _ => self.await_current(leaver.replica.id, SYNC_MAX).await,
         }
     }
@@ -162,6 +165,12 @@ impl Migration {
         let handle = handle.ok_or_else(|| Failure::refused("the replica was just removed"))?;
         Ok(Agent(handle.endpoint.clone()))
     }
+}
+
+/// Whether a replica that a command finds in this state may lack acknowledged writes. An earlier command
+/// has stopped the deliveries to a leaving one.
+fn may_lack_writes(state: ReplicaState) -> bool {
+    state.needs_repair() || state == ReplicaState::Leaving
 }
 
 fn nothing_to_release(definition: &ClusterState) -> Result<Vec<String>> {
@@ -247,14 +256,20 @@ impl ClusterExit<'_> {
         }
         let is_away = self.leavers.iter().any(Leaver::is_away);
         let parting = Box::pin(self.migration.prepare_parting(false, is_away)).await?;
-        let id = self.leavers.first().map(|leaver| leaver.replica.id);
+        let replica = self.leavers.first().map(|leaver| leaver.replica.clone());
         if is_served
             && has_all_writes
-            && let Some(id) = id
+            && let Some(replica) = replica
         {
+            // A source that leaves and stays does not decide on the writes in between.
+            let definition = self.migration.site.cluster.definition()?;
+            let mut losses = left_out_of_source(&definition.schema, &replica);
+            losses.extend(parting.losses.clone());
+            refuse_unaccepted("the release", &self.consent.missing(losses.findings))?;
+
             // Only a replica in sync can begin to leave, so no acknowledged write gets past this.
             self.stop_leavers().await?;
-            let state = self.migration.state_of(id);
+            let state = self.migration.state_of(replica.id);
             has_all_writes = state.is_some_and(|state| !state.needs_repair());
         }
         self.halt = Halt::Parted {
@@ -427,7 +442,7 @@ impl ClusterExit<'_> {
         let has_all_writes = match self.halt {
             Halt::Parted { has_all_writes, .. } => has_all_writes,
             _ if needs_consent => self.migration.is_current(leaver).await?,
-            _ => !leaver.replica.state.needs_repair(),
+            _ => !may_lack_writes(leaver.replica.state),
         };
         let mut losses = Losses::default();
         let text = "acknowledged writes may be missing, because the database is not in sync";
