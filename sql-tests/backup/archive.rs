@@ -20,7 +20,6 @@ pub(crate) const ARCHIVE: &str = "--from store --key-file key";
 const GROUP: &str = "
     CREATE ROLE readers; CREATE USER app PASSWORD 'the old one' IN ROLE readers CONNECTION LIMIT 9;
     CREATE USER ann PASSWORD 'secret1234' NOCREATEDB; ALTER ROLE app SET DateStyle = german;
-    ALTER ROLE app SET log_statement = ddl;
     GRANT CONNECT ON DATABASE company TO readers; GRANT SHARE ON DATABASE company TO ann";
 
 /// What a restore must bring back besides the contents of the data clusters.
@@ -254,7 +253,6 @@ async fn users_have_their_access(node: &Sandbox) {
         "200 01.03.2026"
     );
     assert_eq!(answer(&app, "SELECT * FROM audit").await, "42501");
-    assert_eq!(answer(&app, "SHOW log_statement").await, "ddl");
     let words = node
         .client_as("ann", PASSWORD, "words")
         .await

@@ -311,7 +311,7 @@ async fn all_kinds_of_objects() {
     }
     for state in [2, 1, 0, 3, 1] {
         let (dump, at) = &states[state];
-        let flags = format!("--replace --accept overwrite,drop,recreate,refresh {at}");
+        let flags = format!("--replace --accept overwrite,drop,recreate {at}");
         archived
             .tool
             .says(&archived.restore(&flags), "has the state");

@@ -1,14 +1,12 @@
 //! What a restore in place keeps of a source beyond pyql's values, and what it names before it is lost.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, Read};
 use std::process::Stdio;
 
 use super::Tool;
-use super::archive::ARCHIVE;
 use super::own_dump::{assert_dump, own_dump};
 use super::proxy::Archived;
-use crate::harness::query::{answer, becomes, run};
-use crate::harness::sandbox::Sandbox;
+use crate::harness::query::{answer, run};
 use crate::harness::tests;
 use crate::harness::wait::eventually;
 use crate::moves::direct::Direct;
@@ -196,8 +194,8 @@ async fn mysql_rows_and_indexes() {
 }
 
 /// Runs a restore that has to wait for an INSERT, which commits once `cue` is printed. Returns what is
-/// printed, and the answer to the COMMIT.
-async fn with_late_write(archived: &Archived, command: &str, cue: &str) -> (String, String) {
+/// printed afterwards.
+async fn with_late_write(archived: &Archived, command: &str, cue: &str) -> String {
     let client = archived.proxy.client().await;
     run(&client, "BEGIN; INSERT INTO items DEFAULT VALUES").await;
     let mut command = archived.tool.command(&format!("{command} 2>&1"));
@@ -207,10 +205,10 @@ async fn with_late_write(archived: &Archived, command: &str, cue: &str) -> (Stri
     tokio::task::block_in_place(|| {
         while !said.contains(cue) && output.read_line(&mut said).expect("it is text") > 0 {}
     });
-    let committed = answer(&client, "COMMIT").await;
+    run(&client, "COMMIT").await;
     tokio::task::block_in_place(|| output.read_to_string(&mut said)).expect("it is text");
     restoring.wait().expect("it ends");
-    (said, committed)
+    said
 }
 
 async fn late_writes_and_code() {
@@ -227,8 +225,7 @@ async fn late_writes_and_code() {
     let at = archived.moment().await;
 
     let from_archive = archived.restore("--replace --accept overwrite");
-    let (said, committed) =
-        with_late_write(archived, &format!("{from_archive} {at}"), "will overwrite").await;
+    let said = with_late_write(archived, &format!("{from_archive} {at}"), "will overwrite").await;
     assert_eq!(shop.direct.run(COUNT).await, "1", "{said}");
     let undo = said
         .split_once("restore again with ")
@@ -236,20 +233,14 @@ async fn late_writes_and_code() {
         .1;
     let undo = undo.lines().next().expect("it has a line");
     tool.says(&format!("{from_archive} {undo}"), "has the state");
-    // The write has come before the restore stopped the writes, or after.
-    let count = shop.direct.run(COUNT).await;
-    assert!(
-        [("", "2"), ("25006", "1")].contains(&(&*committed, &*count)),
-        "{committed} {count}"
-    );
+    assert_eq!(shop.direct.run(COUNT).await, "2");
 
     let command = format!(
         "restore --from saved --database {name} --replace --backup-to before --accept overwrite"
     );
-    let (said, committed) = with_late_write(archived, &command, "backed up").await;
-    assert_eq!(committed, "25006");
-    assert!(said.contains("has the state"), "{said}");
-    assert_eq!(shop.direct.run(COUNT).await, "1");
+    let said = with_late_write(archived, &command, "backed up").await;
+    assert!(said.contains("add: --accept unsaved-writes"), "{said}");
+    assert_eq!(shop.direct.run(COUNT).await, "3");
 
     run(&archived.proxy.client().await, "DROP FUNCTION one").await;
     tool.fails(&command, "add: --accept code");
@@ -258,59 +249,6 @@ async fn late_writes_and_code() {
         shop.direct.run("SELECT count(*), one() FROM items").await,
         "1 1"
     );
-}
-
-async fn roles_wait_for_consent() {
-    const CLERKS: &str = "SELECT count(*) FROM pg_roles WHERE rolname = 'clerk'";
-    let shop = Owned::start(
-        Engine::Sqlite,
-        "CREATE TABLE items (id integer PRIMARY KEY)",
-    )
-    .await;
-    let archived = &shop.archived;
-    let admin = archived.proxy.admin().await;
-    run(&admin, "CREATE ROLE clerk").await;
-    shop.run(&["GRANT SELECT ON items TO clerk"]).await;
-    let at = archived.moment().await;
-    shop.run(&["REVOKE ALL ON items FROM clerk"]).await;
-    let commands = [
-        archived.restore(&format!("--replace {at}")),
-        format!("archive restore {ARCHIVE} --replace {at}"),
-    ];
-    for command in commands {
-        run(&admin, "DROP ROLE clerk").await;
-        archived.tool.fails(&command, "add: --accept overwrite");
-        assert_eq!(answer(&admin, CLERKS).await, "0", "{command}");
-        let accepted = format!("{command} --accept overwrite");
-        archived.tool.says(&accepted, "has the state");
-        assert_eq!(answer(&admin, CLERKS).await, "1", "{command}");
-        shop.run(&["REVOKE ALL ON items FROM clerk"]).await;
-    }
-}
-
-/// The restore reads from a pipe, and so lasts as long as the test wants.
-async fn writes_during_a_restore() {
-    const WRITE: &str = "UPDATE stocks SET qty = qty + 1";
-    let sandbox = Sandbox::start();
-    let tool = Tool::new(&sandbox, "demo", "demo1234");
-    let company = sandbox.client().await;
-    let backup = tool.command("backup --database company --to -").output();
-    let backup = backup.expect("it starts").stdout;
-    let (most, last) = backup.split_at(backup.len() - 1);
-    for (rest, succeeds) in [(&[][..], false), (last, true)] {
-        let mut command = tool.command("restore --from - --database company --replace");
-        let command = command.stdin(Stdio::piped()).stderr(Stdio::null());
-        let mut restoring = command.spawn().expect("it starts");
-        let mut input = restoring.stdin.take().expect("it is piped");
-        input.write_all(most).expect("it reads");
-        becomes(&company, WRITE, "25006").await;
-        assert_eq!(answer(&company, "CREATE TABLE t ()").await, "25006");
-        run(&company, "TABLE stocks").await;
-        input.write_all(rest).expect("it reads");
-        drop(input);
-        assert_eq!(restoring.wait().expect("it ends").success(), succeeds);
-        run(&company, WRITE).await;
-    }
 }
 
 /// The proxy is killed after the source has dropped one table, while it waits for the lock of another.
@@ -369,8 +307,6 @@ tests! {
     sqlite_source_keeps_forms_and_full_text_indexes_or_names_their_loss: sqlite_file().await,
     postgres_source_names_each_object_that_it_loses: postgres_objects().await,
     mysql_source_gets_error_values_back_and_names_refused_rows: mysql_rows_and_indexes().await,
-    late_writes_are_saved_or_refused_and_code_needs_consent: late_writes_and_code().await,
-    restore_in_place_refuses_writes_until_it_ends: writes_during_a_restore().await,
-    declined_restore_brings_no_role_back: roles_wait_for_consent().await,
+    late_writes_are_saved_or_named_and_code_needs_consent: late_writes_and_code().await,
     restore_that_crashes_in_the_source_is_whole_or_absent: crash_in_the_source().await,
 }

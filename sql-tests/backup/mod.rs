@@ -1,7 +1,6 @@
 //! `pyql backup` and `pyql restore`. `sql/objects` tries them with all kinds of objects
 //! and engines.
 
-mod additions;
 pub(crate) mod archive;
 mod clocks;
 mod clones;
@@ -160,12 +159,12 @@ async fn databases(client: &Client) -> String {
     .await
 }
 
-/// Moves money until it is stopped. A restore in place refuses transfers, or makes them fail with 40001.
+/// Moves money until it is stopped. A restore in place may make a transfer fail with 40001.
 async fn transfer(client: Client, stop: Arc<AtomicBool>) {
     while !stop.load(Ordering::Relaxed) {
         let answer = answer(&client, "CALL transfer()").await;
         assert!(
-            ["", "25006", "40001", "40P01"].contains(&answer.as_str()),
+            ["", "40001", "40P01"].contains(&answer.as_str()),
             "{answer}"
         );
     }

@@ -34,8 +34,6 @@ CREATE ROLE reader; GRANT SELECT ON lines TO reader; GRANT SELECT (name) ON cust
 COMMENT ON TABLE customers IS 'buyers';
 DELETE FROM customers WHERE id = 1500;";
 
-const FOUNDING: &[&str] = &["--action", "init", "--accept=trust:keeper"];
-
 const SHOP_TABLES: [&str; 4] = ["customers", "orders", "lines", "loose"];
 
 /// Statements of clients after that, with their answers.
@@ -196,7 +194,7 @@ async fn refused(testbed: &Testbed) -> Vec<String> {
 /// A database with tables founds a data cluster, which goes on with them.
 async fn founds(testbed: &Testbed) -> Vec<String> {
     let database = testbed.create("shop", SHOP).await;
-    let agent = match testbed.join("shop", FOUNDING).await {
+    let agent = match testbed.join("shop", &["--action", "init"]).await {
         Ok(agent) => agent,
         Err(report) => return vec![report],
     };
@@ -220,9 +218,9 @@ async fn founds_again(testbed: &Testbed, database: &Client, agent: Agent) -> Vec
     drop(agent);
     let mut wrong = Vec::new();
     check(database, LEFT, &mut wrong).await;
-    let code = rejoin_code(testbed.join("shop", FOUNDING).await);
+    let code = rejoin_code(testbed.join("shop", &["--action", "init"]).await);
     match testbed
-        .join("shop", &[FOUNDING, &["--rejoin", code.as_str()]].concat())
+        .join("shop", &["--action", "init", "--rejoin", &code])
         .await
     {
         Ok(_agent) => wrong.extend(testbed.differences("shop", &SHOP_TABLES).await),
@@ -294,13 +292,16 @@ async fn receives(testbed: &Testbed) -> Vec<String> {
         wrong.push("rows are left after DELETE or TRUNCATE".to_owned());
     }
     run(&database, "BEGIN; SELECT FROM authors LIMIT 1").await;
-    let admin = testbed.client("pyql").await;
-    let reading = async {
-        let waits = agent.says("not released yet").await;
-        waits.expect("it waits for the reader");
-        run(&database, "COMMIT").await;
-    };
-    tokio::join!(run(&admin, "DROP DATABASE library (FORCE)"), reading);
+    run(
+        &testbed.client("pyql").await,
+        "DROP DATABASE library (FORCE)",
+    )
+    .await;
+    agent
+        .says("not released yet")
+        .await
+        .expect("it waits for the reader");
+    run(&database, "COMMIT").await;
     becomes(&database, "SELECT to_regclass('pyql.source')", "NULL").await;
     wrong
 }

@@ -251,11 +251,7 @@ async fn file(testbed: &Testbed, client: &Client) -> Vec<String> {
     let expected = [(embedded.as_str(), "42809"), (postgres.as_str(), "")];
     check(client, &expected, &mut wrong).await;
     consists_of(client, "sqlite in_sync sqlite in_sync").await;
-    // SQLite has no domains.
-    let file = remove(endpoints[2]);
-    check(client, &[(&file, "55000")], &mut wrong).await;
-    consists_of(client, "sqlite in_sync sqlite in_sync").await;
-    run(client, &file.replace(')', ", '{missing-objects}')")).await;
+    run(client, &remove(endpoints[2])).await;
     released(testbed, &mut wrong).await;
     wrong
 }

@@ -151,8 +151,6 @@ async fn mirror_runs_only_the_functions_that_its_operator_trusts() {
         ];
         check(&mirror, &running, &mut wrong).await;
 
-        // A release runs no function of another user.
-        run(&client, "ALTER FUNCTION other OWNER TO admin").await;
         remove_mirror(&client, &mirror).await;
         let released = [
             (CHECKS, "by_other by_own by_time"),

@@ -89,39 +89,6 @@ impl Proxied {
         Ok(proxy)
     }
 
-    /// Copies the directory, into the `data` of the result. The proxy should be frozen or stopped.
-    pub(crate) fn copy_data(&self) -> TempDir {
-        let directory = crate::directory();
-        let mut copy = Command::new("cp");
-        let copied = copy.arg("-a").arg(self.data()).arg(directory.path());
-        assert!(copied.status().expect("cp starts").success());
-        directory
-    }
-
-    /// Starts a second proxy on a result of [`Proxied::copy_data`]. Returns the messages if that ends.
-    pub(crate) async fn try_start_clone(&self, directory: TempDir) -> Result<Proxied, String> {
-        let data = directory.path().join("data");
-        let mut flags = self.flags.clone();
-        flags.retain(|flag| !flag.starts_with("--data="));
-        flags.push(format!("--data={}", data.display()));
-        let (child, log) = spawn(crate::program(), &self.databases, &flags, None);
-        let mut clone = Proxied {
-            child,
-            log,
-            host: String::new(),
-            pg: 0,
-            http: 0,
-            rest: String::new(),
-            databases: self.databases.clone(),
-            flags,
-            log_filter: None,
-            login: self.login.clone(),
-            directory,
-        };
-        clone.await_ready().await?;
-        Ok(clone)
-    }
-
     async fn await_ready(&mut self) -> Result<(), String> {
         let ready = "highly available";
         eventually("the proxy is ready, or ends", async || {

@@ -539,31 +539,6 @@ async fn replaced_directly(mut proxy: Proxied, mut servers: [Server; 2]) {
     run(&client, "CREATE DATABASE y").await;
 }
 
-/// Somebody replaces the mirror of one created database and the source of another, while the proxy runs.
-async fn replaced_while_served() {
-    let (proxy, mut servers) = with_createdb().await;
-    for (name, server) in ["x", "y"].into_iter().zip(&mut servers) {
-        tool(&proxy, "createdb", &[name]).expect("it is created");
-        let client = app(&proxy, name).await;
-        run(&client, ITEMS).await;
-        let states = format!("SELECT state FROM pyql.replicas WHERE cluster = '{name}'");
-        becomes(&client, &states, "in_sync in_sync").await;
-        as_superuser(server, "postgres", &format!("DROP DATABASE {name} (FORCE)")).await;
-        let theirs = server.create(name).await;
-
-        // The proxy has tried the new database often enough to have filled it.
-        let sessions =
-            format!("SELECT sessions > 5 FROM pg_stat_database WHERE datname = '{name}'");
-        eventually("the proxy keeps trying", async || {
-            answer(&client, &insert("a")).await;
-            as_superuser(server, "postgres", &sessions).await == "t"
-        })
-        .await;
-        assert_eq!(traces(Kind::Postgres, &theirs).await, "0", "{name}");
-        directly(&theirs, ITEMS).await;
-    }
-}
-
 /// A created database that was given back may have direct writes, whether or not the log knows that.
 async fn released_copies() {
     let (mut proxy, mut servers) = with_createdb().await;
@@ -635,31 +610,20 @@ async fn mistaken_starts() {
     proxy.restart().await;
     becomes(&app(&proxy, "x").await, NAMES, "a").await;
 
-    // An uncommitted name holds the next CREATE DATABASE up at its mirror, while a backup is taken.
-    as_superuser(&mut servers[1], "postgres", "CREATE DATABASE blocker").await;
-    let blocker = connect(&superuser(servers[1].postgres())).await;
-    run(&blocker, "BEGIN; ALTER DATABASE blocker RENAME TO y").await;
-    let data = proxy.data();
-    let backup = data.with_extension("backup");
-    let client = proxy.client().await;
-    tokio::join!(run(&client, "CREATE DATABASE y"), async {
-        eventually("the source has its name", async || {
-            as_superuser(&mut servers[0], "postgres", DATABASES).await == "shop x y"
-        })
-        .await;
-        proxy.signal("-STOP");
-        output(Command::new("cp").arg("-a").arg(&data).arg(&backup)).expect("it is copied");
-        proxy.signal("-CONT");
-        run(&blocker, "ROLLBACK").await;
-    });
-    run(&app(&proxy, "y").await, &filling).await;
+    // The file is as in a backup that was taken during CREATE DATABASE.
     proxy.kill();
-    std::fs::remove_dir_all(&data).expect("it is removed");
-    std::fs::rename(&backup, &data).expect("it is moved");
+    let data = proxy.data();
+    let original = data.with_extension("original");
+    std::fs::rename(&data, &original).expect("it is moved");
+    output(Command::new("cp").arg("-a").arg(&original).arg(&data)).expect("it is copied");
+    let mut files = std::fs::read_dir(data.join("databases")).expect("it exists");
+    let file = files.next().expect("it has a file").expect("it is read");
+    let text = std::fs::read_to_string(file.path()).expect("it is read");
+    let text = text.replace("\"is_complete\":true", "\"is_complete\":false");
+    std::fs::write(file.path(), text).expect("it is written");
     proxy.restart().await;
-    says(&proxy, "copied during a CREATE DATABASE").await;
-    becomes(&proxy.client().await, "CREATE DATABASE y", "42P04").await;
-    assert_eq!(as_superuser(&mut servers[0], "y", NAMES).await, "a");
+    eventually("it is forgotten", async || !file.path().exists()).await;
+    assert_eq!(as_superuser(&mut servers[0], "x", NAMES).await, "a");
 }
 
 /// A database of the flags keeps its rows, on any engine.
@@ -717,8 +681,7 @@ async fn three_proxies() {
     for proxy in &mut three.0 {
         proxy.flags.push(format!("--db={blog}"));
         proxy.restart().await;
-        // The catalog tells the later proxies that the first has taken it over, so they start with it.
-        says(proxy, &format!(":{}/blog\n", proxy.pg)).await;
+        says(proxy, "Database blog is ready").await;
     }
     becomes(
         &three.0[0].admin().await,
@@ -749,7 +712,6 @@ tests! {
     test_runners_create_clone_and_drop_databases: test_runners().await,
     server_decides_who_creates_and_drops_a_database: privileges().await,
     failed_creation_can_be_repeated_and_spares_other_databases: failures().await,
-    database_in_the_place_of_a_created_database_stays_untouched: replaced_while_served().await,
     drop_spares_the_released_copies_of_a_created_database: released_copies().await,
     drop_spares_a_database_whose_log_is_damaged: damaged_log().await,
     created_database_outlasts_mistaken_starts: mistaken_starts().await,

@@ -284,6 +284,42 @@ pub(crate) fn hidden_keys() {
     assert!(report.contains(setting), "{report}");
 }
 
+/// Only pyql has the policies and views that were created while it served.
+pub(crate) async fn row_security(kind: Kind) -> Vec<String> {
+    let script =
+        "CREATE TABLE a (id integer PRIMARY KEY, n int); INSERT INTO a VALUES (1, 1), (2, 2);
+        CREATE TABLE b (id integer PRIMARY KEY, n int); INSERT INTO b VALUES (1, 1), (2, 2)";
+    let mut moved = Move::new(kind, "secured", script).await;
+    moved.join(&["--action=init"]).await;
+    let client = moved.client().await;
+    for sql in [
+        "CREATE ROLE reader",
+        "GRANT SELECT ON a, b TO reader",
+        "ALTER TABLE a ENABLE ROW LEVEL SECURITY",
+        "ALTER TABLE b ENABLE ROW LEVEL SECURITY",
+        "CREATE POLICY one ON a TO reader USING (id = 1)",
+        "CREATE POLICY everything ON b USING (true)",
+        "CREATE POLICY small ON b AS RESTRICTIVE USING (n = 1)",
+        "CREATE VIEW ids AS SELECT id FROM a",
+        "CALL pyql.cutback()",
+    ] {
+        run(&client, sql).await;
+    }
+    let change = "ALTER TABLE a DROP COLUMN n; ALTER TABLE b DROP COLUMN n";
+    moved.direct().await.run(change).await;
+    run(&client, "CALL pyql.cutover()").await;
+    let policies = "SELECT policyname, roles FROM pg_policies";
+    assert_eq!(answer(&client, policies).await, "one {reader}");
+    let notes = answer(&client, "SELECT * FROM pyql.source_notes").await;
+    for lost in ["policy small of", "policy everything of", "view ids was"] {
+        assert!(notes.contains(lost), "{notes}");
+    }
+    run(&client, "SET ROLE reader").await;
+    assert_eq!(answer(&client, "SELECT id FROM a").await, "1");
+    assert_eq!(answer(&client, "SELECT count(*) FROM b").await, "0");
+    Vec::new()
+}
+
 /// The URL spells the database in another case, and the table has each character set of the server.
 pub(crate) async fn names_and_values() -> Vec<String> {
     // Unlike MariaDB, MySQL takes this setting only when its directory is initialised.

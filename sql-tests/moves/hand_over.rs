@@ -14,16 +14,15 @@ use crate::harness::tests;
 
 const ITEMS: &str = "CREATE TABLE items (id int PRIMARY KEY); INSERT INTO items VALUES (1)";
 
-/// Makes a PostgreSQL mirror refuse views, pause in its releases from the `n`th on while `pause` has a
-/// row, and fail from the second release on while `fault` has a row. The first release is the rehearsal.
+/// Makes a PostgreSQL mirror refuse views, pause in its release while `pause` has a row, and fail in
+/// the second release while `fault` has a row. The first release is the rehearsal.
 const OBSTACLES: &str = "
     CREATE SCHEMA own; CREATE TABLE own.pause (n int); CREATE TABLE own.fault (n int); CREATE SEQUENCE own.releases;
     CREATE FUNCTION own.hinder() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN
         IF tg_tag = 'CREATE VIEW' THEN RAISE 'no views' USING errcode = 'insufficient_privilege'; END IF;
         IF tg_tag = 'DROP TABLE' AND current_query() LIKE '%pyql.may_replace%' THEN
-            PERFORM nextval('own.releases');
-            WHILE EXISTS (SELECT FROM own.pause WHERE n <= currval('own.releases')) LOOP PERFORM pg_sleep(0.05); END LOOP;
-            IF currval('own.releases') >= 2 AND EXISTS (SELECT FROM own.fault) THEN RAISE 'a fault'; END IF;
+            WHILE EXISTS (SELECT FROM own.pause) LOOP PERFORM pg_sleep(0.05); END LOOP;
+            IF nextval('own.releases') = 2 AND EXISTS (SELECT FROM own.fault) THEN RAISE 'a fault'; END IF;
         END IF;
     END $$;
     CREATE EVENT TRIGGER hinder ON ddl_command_start EXECUTE FUNCTION own.hinder();
@@ -100,54 +99,6 @@ async fn failed_conversion() {
     refused(failure(&target, insert).await, "pyql");
 }
 
-async fn repeated_conversion() {
-    let moved = with_hindered_mirror().await;
-    let mirror = mirror_id(&moved.client().await).await;
-    let target = moved.bed.database("target").await;
-    run(&target, "INSERT INTO own.fault VALUES (1)").await;
-    refused(moved.step(&["hand-over", &mirror]), "Repeat the command");
-    run(&target, "DELETE FROM own.fault").await;
-    moved
-        .step(&["hand-over", &mirror])
-        .expect("it is completed");
-    run(&target, "INSERT INTO items VALUES (2)").await;
-}
-
-/// The leader crashes during the rehearsal of a removal, and then during the release itself.
-async fn crashes_during_a_removal() {
-    let mut moved = with_hindered_mirror().await;
-    let target = moved.bed.database("target").await;
-    let state = "SELECT state FROM pyql.replicas WHERE role = 'mirror'";
-    for (paused_release, interrupted, settled) in [(1, "leaving", "in_sync"), (3, "released", "")] {
-        let client = moved.client().await;
-        let remove = format!("CALL pyql.remove('{}')", mirror_id(&client).await);
-        run(
-            &target,
-            &format!("INSERT INTO own.pause VALUES ({paused_release})"),
-        )
-        .await;
-        let remover = moved.client().await;
-        let meanwhile = async {
-            becomes(&target, SLEEPERS, "1").await;
-            // A write that waited for the mirror would take it out of sync.
-            run(
-                &client,
-                &format!("INSERT INTO items VALUES (1{paused_release})"),
-            )
-            .await;
-            assert_eq!(answer(&client, state).await, interrupted);
-            moved.bed.node.kill();
-        };
-        let (removed, ()) = tokio::join!(remover.batch_execute(&remove), meanwhile);
-        assert!(removed.is_err());
-        moved.bed.node.restart();
-        run(&target, "DELETE FROM own.pause").await;
-        becomes(&moved.client().await, state, settled).await;
-    }
-    let kept = "INSERT INTO items VALUES (2); SELECT id FROM items ORDER BY id";
-    assert_eq!(answer(&target, kept).await, "1 2 11");
-}
-
 /// The removal copies the table from the source, for the sake of its generated column.
 async fn source_that_falls_behind() {
     let table = "CREATE TABLE log (id int PRIMARY KEY, digest char(32) AS (md5(id)) STORED); INSERT INTO log (id) VALUES (1)";
@@ -164,8 +115,6 @@ async fn source_that_falls_behind() {
     moved.bed.mysql().run("shop", "SET GLOBAL read_only = 1");
     run(&writer, "COMMIT").await;
     refused(end(removing).await, "fallen out of sync");
-    let said = moved.step(&["remove", "--accept=missing-writes"]);
-    refused(said, "pyql does not get generated column digest");
 
     moved.bed.mysql().run("shop", "SET GLOBAL read_only = 0");
     becomes(&client, STATE, "in_sync").await;
@@ -200,12 +149,7 @@ async fn wide_managed_table() {
     moved.bed.create_cluster("shop", &wide).await;
     moved.join(&["--action", "init"]).await;
     moved.bed.is_in_sync("shop").await.expect("it is filled");
-    let dry_run = ["--database", "shop", "--dry-run"];
-    refused(moved.command("release", &dry_run), "--accept columns:wide");
-    let said = moved.command(
-        "release",
-        &[&dry_run[..], &["--accept=columns:wide"]].concat(),
-    );
+    let said = moved.command("release", &["--database", "shop", "--dry-run"]);
     let said = said.expect("it can be released");
     assert!(
         said.contains("such as NaN") && said.contains("table wide from c128 on"),
@@ -264,8 +208,6 @@ tests! {
     #![ignore = "run by ./test"]
     hand_over_asks_about_a_change_during_its_rehearsal: change_during_the_rehearsal().await,
     failed_hand_over_can_be_undone: failed_conversion().await,
-    failed_hand_over_can_be_repeated: repeated_conversion().await,
-    removal_pauses_no_client_and_survives_crashes: crashes_during_a_removal().await,
     removal_copies_no_table_from_a_source_that_is_behind: source_that_falls_behind().await,
     hand_over_converts_a_generated_text: text_generated_from_a_number().await,
     release_names_the_values_that_a_managed_table_lacks: wide_managed_table().await,

@@ -398,11 +398,9 @@ async fn dropped_database(kind: Kind) {
     let state = "SELECT state <> 'in_sync' FROM pyql.replicas WHERE role = 'source'";
     becomes(&moved.client().await, state, "t").await;
     let admin = moved.bed.client("pyql").await;
-    let error = admin.batch_execute("DROP DATABASE shop (FORCE)").await;
+    let error = admin.batch_execute("DROP DATABASE shop").await;
     let error = format!("{:?}", error.expect_err("it is refused"));
-    assert!(error.contains("pyql release --database shop"), "{error}");
-    let forced = moved.command("release", &["--database=shop", "--force"]);
-    refused(forced, "may still refuse direct writes");
+    assert!(error.contains("its source is not in sync"), "{error}");
     run(&admin, "DROP DATABASE shop WITH (FORCE)").await;
     refused(moved.try_join(INIT).await, "pyql release --force");
     release_command(&["--force", "--db", &url]).expect("it is released");

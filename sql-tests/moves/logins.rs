@@ -33,9 +33,6 @@ const LOOKUP: &str = "CREATE SCHEMA pyql_auth; GRANT USAGE ON SCHEMA pyql_auth T
 
 const AUTH_QUERY: &str = "--auth-query=SELECT * FROM pyql_auth.lookup($1)";
 
-/// `clerk` owns a table, and lacks the privileges of the proxy's user.
-const TRUST: &str = "--accept=trust:clerk";
-
 /// A proxy with `--auth-query`, in front of a server with the roles above.
 struct Shop {
     proxy: Proxied,
@@ -51,11 +48,11 @@ impl Shop {
         let mirror = server.create("copy").await;
         let admin = superuser(server.postgres()).replace("/postgres", "/shop");
         directly(&admin, &format!("{ROLES}; {LOOKUP}")).await;
-        let refused = Proxied::try_start(&source, &[], &["--auth-query", TRUST])
+        let refused = Proxied::try_start(&source, &[], &["--auth-query"])
             .await
             .err();
         assert!(refused.is_some_and(|said| said.contains("permission denied for table pg_authid")));
-        let flags = [&[AUTH_QUERY, TRUST], flags].concat();
+        let flags = [&[AUTH_QUERY], flags].concat();
         let proxy = Proxied::try_launch(crate::program(), &source, &[&mirror], &flags).await;
         Shop {
             proxy: proxy.expect("it starts"),
@@ -122,7 +119,6 @@ async fn privileges_stay() {
             "",
         ),
         ("test", "SELECT count(*) FROM items, notes", "0"),
-        ("idle", "ALTER ROLE idle PASSWORD 'only-in-pyql'", "0A000"),
         ("test", "SHOW is_superuser", "off"),
         ("test", "CREATE ROLE other SUPERUSER", "42501"),
     ] {
@@ -219,11 +215,6 @@ async fn changes_arrive() {
     directly(&shop.admin, undone).await;
     shop.refuses("late", "of late", "28P01").await;
     shop.refuses("app", "of app", "28P01").await;
-    let edit = "UPDATE pyql.guard SET refuses = false; DELETE FROM items; UPDATE pyql.guard SET refuses = true";
-    directly(&shop.admin, edit).await;
-    becomes(&shop.client("test").await, super::STATE, "quarantined").await;
-    directly(&shop.admin, "ALTER ROLE reader NOLOGIN").await;
-    shop.refuses("reader", "of reader", "28000").await;
     shop.server.postgres().stop("-QUIT").await;
     for user in ["clerk", "migrator", "test"] {
         shop.client(user).await;
@@ -237,8 +228,7 @@ async fn superuser_for_a_while() {
     server.shop().await;
     let admin = superuser(server.postgres()).replace("/postgres", "/shop");
     directly(&admin, ROLES).await;
-    let flags = ["--auth-query", "--accept=trust"];
-    let proxy = Proxied::try_launch(crate::program(), &admin, &[], &flags).await;
+    let proxy = Proxied::try_launch(crate::program(), &admin, &[], &["--auth-query"]).await;
     let shop = Shop {
         proxy: proxy.expect("it starts"),
         admin,
@@ -267,11 +257,7 @@ async fn with_three_proxies() {
     let admin = superuser(server.postgres()).replace("/postgres", "/shop");
     let roles = ROLES.replace("'of app'", "'s3cr@t'");
     directly(&admin, &format!("{roles}; {LOOKUP}")).await;
-    let mut three = Three::start(
-        |_| vec![source.clone()],
-        &[AUTH_QUERY, TRUST].map(str::to_owned),
-    )
-    .await;
+    let mut three = Three::start(|_| vec![source.clone()], &[AUTH_QUERY.to_owned()]).await;
     for password in ["second", "third"] {
         directly(&admin, &format!("ALTER ROLE reader PASSWORD '{password}'")).await;
         for proxy in &three.0 {

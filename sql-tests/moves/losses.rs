@@ -18,7 +18,7 @@ const SHOP: &str = "
         level tinyint, born timestamp NULL, changed timestamp NULL ON UPDATE CURRENT_TIMESTAMP,
         UNIQUE (email(191))) CHARSET utf8mb4;
     CREATE TABLE orders (id int PRIMARY KEY, buyer int unsigned, note varchar(9), shout varchar(9) AS (upper(note)) STORED,
-        changed timestamp NULL ON UPDATE CURRENT_TIMESTAMP, FOREIGN KEY (buyer) REFERENCES users (id) ON UPDATE CASCADE);
+        changed timestamp NULL ON UPDATE CURRENT_TIMESTAMP, FOREIGN KEY (buyer) REFERENCES users (id));
     CREATE TABLE words (word varchar(9) PRIMARY KEY, flag tinyint(1) AS (ascii(word) - 97) STORED);
     CREATE TABLE uses (word varchar(9), FOREIGN KEY (word) REFERENCES words (word));
     INSERT INTO words (word) VALUES ('b'); INSERT INTO uses VALUES ('B');
@@ -51,12 +51,6 @@ const IN_POSTGRESQL: &[(&str, &str)] = &[
     ("UPDATE orders SET text = 'b' RETURNING shout, changed IS NULL", "B f"),
     ("UPDATE log SET line = line WHERE line = 'b' RETURNING changed IS NULL", "t"),
     ("UPDATE log SET line = 'c' WHERE line = 'b' RETURNING changed IS NULL", "f"),
-    ("ALTER TABLE orders RENAME changed TO edited; ALTER TABLE orders RENAME shout TO loud; ALTER TABLE log DROP changed", ""),
-    ("ALTER TABLE orders ALTER edited TYPE timestamp(0); UPDATE orders SET edited = NULL", ""),
-    ("UPDATE orders SET id = id RETURNING edited IS NULL", "t"),
-    ("UPDATE users SET id = 77 WHERE id = 1; SELECT buyer, edited IS NULL FROM orders", "77 t"),
-    ("UPDATE orders SET text = 'c' RETURNING edited > now() - interval '1 day'", "t"),
-    ("UPDATE log SET line = 'd' WHERE line = 'c' RETURNING line", "d"),
 ];
 
 const EVENTS: &str = "
@@ -296,7 +290,7 @@ async fn hand_over_to_sqlite() {
     );
 }
 
-/// The source has everything, so the objects that the mirror lacks are only named. Its key needs consent.
+/// The source has everything, so the losses of the mirror are only named.
 async fn mirror_beside_its_source() {
     let moved = Move::new(Kind::Postgres, "events", EVENTS).await;
     let server = Mysql::start();
@@ -305,9 +299,7 @@ async fn mirror_beside_its_source() {
     proxy.await_sync().await;
     proxy.terminate();
     let data = format!("--data={}", proxy.data().display());
-    refused(proxy.release(&[&data]), "needs --accept primary-key:pages,");
-    let accept = "--accept=primary-key:pages";
-    for flags in [&[&data, accept, "--dry-run"][..], &[&data, accept]] {
+    for flags in [&[&data, "--dry-run"][..], &[&data]] {
         let said = proxy.release(flags).expect("it is released");
         assert!(
             said.contains("the primary key of table pages is left out"),

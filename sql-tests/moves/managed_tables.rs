@@ -208,9 +208,6 @@ async fn repairs(client: &Client, mut direct: Direct, kind: Kind) {
     direct.run(&edit("UPDATE m SET n = n + 10")).await;
     shows(&mut direct, "SELECT sum(n) FROM m", "6").await;
     becomes(client, UNSYNCED, "").await;
-    let saved =
-        "SELECT count(*) FROM pyql.differences WHERE held::jsonb ->> 'n' IN ('11', '12', '13')";
-    becomes(client, saved, "3").await;
     direct
         .run(&edit("UPDATE m SET n = n + 10; UPDATE a SET n = 5"))
         .await;

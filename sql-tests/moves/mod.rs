@@ -7,15 +7,11 @@ mod altered;
 mod backups;
 mod bank;
 mod catalog;
-mod clones;
 mod collations;
 mod copies;
-mod cutback;
 mod databases;
-mod definitions;
 mod dialect;
 pub(crate) mod direct;
-mod drift;
 mod endings;
 mod failing_alone;
 mod filled;
@@ -38,7 +34,6 @@ mod other_users;
 mod overlap;
 mod ownership;
 mod partial_pushdown;
-mod permits;
 mod postgres;
 mod privileges;
 mod promotion;
@@ -55,7 +50,6 @@ mod refill;
 mod refusals;
 mod rest_contract;
 mod round_trip;
-mod saved_rows;
 mod scale;
 pub(crate) mod server_objects;
 pub(crate) mod shards;
@@ -66,12 +60,10 @@ mod surroundings;
 mod survivors;
 mod terms;
 mod trial;
-mod trust;
 mod typical_reads;
 mod undisturbed;
 mod unknown_types;
 mod upgrade;
-mod way_out;
 mod writes;
 
 use std::process::Command;
@@ -337,16 +329,16 @@ tests! {
     move_carries_the_collations_of_mysql: self::collations::collations_of_mysql().await,
     unmanaged_tables_stay_untouched: rotate(Kind::ALL, self::ownership::ownership),
     table_replaced_between_writes_stays_untouched_in_mysql: self::ownership::replaced_between_writes().await,
-    table_swapped_in_during_a_schema_change_stays_untouched_in_mysql: self::ownership::swapped_during_a_migration().await,
-    objects_replaced_in_a_mirror_stay_untouched: self::ownership::replaced_in_a_mirror().await,
     cutback_with_discard_keeps_tables_of_other_schemas: self::ownership::discard_keeps_tables_of_other_schemas().await,
     mirror_runs_no_cascade_of_its_owner: rotate(Kind::POSTGRES_AND_FILE, self::ownership::cascade_in_a_mirror),
+    objects_changed_in_the_source_are_reported_and_not_dropped: self::ownership::changed_objects().await,
     rest_contract_holds_on_imported_tables: rotate(Kind::ALL, self::rest_contract::rest_contract),
     following_notices_a_restored_server: rotate(Kind::SERVERS, self::following::restored_server),
     following_postgresql_goes_on_beside_other_users: self::following::other_users().await,
     following_postgresql_reports_what_it_misses: self::following::gaps_of_postgres().await,
     following_mysql_reports_what_it_misses: self::following::gaps_of_mysql().await,
     cutover_from_standby_waits_for_a_recovered_xa_transaction: self::following::recovered_transaction().await,
+    table_that_is_imported_again_keeps_row_security: rotate(Kind::MYSQL_AND_FILE, self::following::row_security),
     mysql_8_that_hides_generated_keys_is_not_followed_nightly: self::following::hidden_keys(),
     following_mysql_keeps_names_and_values: self::following::names_and_values().await,
     following_adds_columns_in_place: rotate(Kind::SERVERS, self::altered::columns),

@@ -268,20 +268,21 @@ async fn first_check() {
     .await;
 
     let said = start(&admin, &["--accept=job"]).await.expect_err("it asks");
-    let missing = "add: --accept host-rules --accept publication:whole";
+    let missing = "add: --accept host-rules --accept partitions --accept publication:whole";
     assert!(said.contains(missing), "{said}");
     let said = start(&source, &[]).await.expect_err("it asks");
     let mut rest = said.as_str();
     for part in [
         "[job:2]",
         "[job:nightly]",
+        "[partitions]",
         "[stopped-subscribers:whole]",
         "pg_hba.conf does not apply",
         "TRUNCATE arrives as DELETE",
         "other programs can only read",
         "advisory locks and LISTEN/NOTIFY",
         "table items (",
-        "add: --accept job:2 --accept job:nightly --accept stopped-subscribers:whole",
+        "add: --accept job:2 --accept job:nightly --accept partitions --accept stopped-subscribers:whole",
     ] {
         let found = rest.split_once(part);
         rest = found
@@ -289,7 +290,6 @@ async fn first_check() {
             .1;
     }
     assert!(!said.contains("hunter2"));
-    // 0.6.0 has asked for `partitions` too.
     let flags = [
         "--accept=job,partitions",
         "--accept=stopped-subscribers:whole",
@@ -311,8 +311,7 @@ async fn false_scheduler() {
     directly(&trap, objects).await;
     let _scheduler = connect(&format!("{trap}?application_name=pg_cron%20scheduler")).await;
 
-    let said = start(&as_superuser(&source), &["--accept=trust:app"]).await;
-    let said = said.expect("it starts");
+    let said = start(&as_superuser(&source), &[]).await.expect("it starts");
     assert!(!said.contains("bait"), "{said}");
     assert_eq!(directly(&trap, "SELECT is_called FROM visits").await, "f");
 }

@@ -107,101 +107,6 @@ pub(crate) async fn replaced_between_writes() {
     }
 }
 
-/// Holds up a migration while it writes its journal, and has the locks on its tables.
-const HOLD_JOURNAL: &str = "CREATE TRIGGER hold BEFORE INSERT ON _pyql_source FOR EACH ROW \
-    DO if(NEW.name = 'migration', get_lock('hold', 60) AND release_lock('hold'), 0)";
-
-/// The owner's RENAME waits for pyql's lock, and so comes between the first check and the ALTER TABLE.
-pub(crate) async fn swapped_during_a_migration() {
-    let mut moved = Move::new(Kind::Mysql, "source", USERS).await;
-    moved.join(&["--action=init"]).await;
-    let client = moved.client().await;
-    let mut owner = moved.direct().await;
-    let mut swapper = moved.direct().await;
-    owner.run(&ORDERS.replace("orders", "mine")).await;
-    owner.run(HOLD_JOURNAL).await;
-    owner.run("DO get_lock('hold', 0)").await;
-    let waits_for = async |state: &str| {
-        let sql = format!(
-            "SELECT count(*) > 0 FROM information_schema.processlist WHERE state LIKE '%{state}'"
-        );
-        let mut watcher = moved.direct().await;
-        eventually(state, async || watcher.run(&sql).await == "1").await;
-    };
-    let swapping = async {
-        waits_for("User lock").await;
-        let releasing = async {
-            waits_for("metadata lock").await;
-            owner.run("DO release_lock('hold')").await;
-        };
-        let swap = "RENAME TABLE users TO former, mine TO users";
-        tokio::join!(swapper.run(swap), releasing);
-    };
-    tokio::join!(run(&client, "ALTER TABLE users ADD n int"), swapping);
-    eventually("the source is out of sync", async || {
-        answer(&client, STATE).await != "in_sync"
-    })
-    .await;
-    assert_untouched(&moved, "users").await;
-
-    owner
-        .run("DROP TRIGGER hold; RENAME TABLE users TO saved, former TO users")
-        .await;
-    eventually("the source is repaired", async || moved.step(&["repair"])).await;
-    run(&client, "INSERT INTO users VALUES (1, 2)").await;
-    in_sync(&moved).await;
-    assert_eq!(owner.run("SELECT * FROM users").await, "1 2");
-    assert_untouched(&moved, "saved").await;
-}
-
-/// The owner of a mirror replaces some of pyql's objects, which pyql then alters, drops or copies anew.
-pub(crate) async fn replaced_in_a_mirror() {
-    let mut moved = Move::new(Kind::Postgres, "mirror", ORDERS).await;
-    moved.bed.create_cluster(moved.name, USERS).await;
-    moved.join(&["--trust-functions"]).await;
-    let client = moved.client().await;
-    let objects = |name: &str, number: u8| {
-        format!(
-            "CREATE OR REPLACE VIEW {name} AS SELECT {number} AS id;
-            CREATE OR REPLACE FUNCTION {name}() RETURNS int LANGUAGE sql AS 'SELECT {number}';
-            DROP TYPE IF EXISTS {name}_type; CREATE TYPE {name}_type AS ENUM ('{number}')"
-        )
-    };
-    let shown =
-        |name: &str| format!("SELECT id, {name}(), enum_range(NULL::{name}_type) FROM {name}");
-    let replaced = ["altered", "dropped", "copied"];
-    for name in replaced.into_iter().chain(["own"]) {
-        run(&client, &objects(name, 1)).await;
-    }
-    in_sync(&moved).await;
-    let mut owner = moved.direct().await;
-    for name in replaced {
-        owner.run(&objects(name, 7)).await;
-    }
-    owner.run("REVOKE ALL ON FUNCTION own FROM PUBLIC").await;
-
-    for name in ["own", "altered"] {
-        run(&client, &objects(name, 2)).await;
-    }
-    let drops = "DROP VIEW dropped; DROP FUNCTION dropped; DROP TYPE dropped_type";
-    run(&client, drops).await;
-    in_sync(&moved).await;
-    assert_eq!(owner.run(&shown("own")).await, "2 2 {2}");
-    let edit = "UPDATE pyql.guard SET refuses = false; INSERT INTO users VALUES (9)";
-    owner.run(edit).await;
-    eventually("the mirror is copied", async || {
-        owner.answer("SELECT count(*) FROM users").await == Ok("0".to_owned())
-    })
-    .await;
-    in_sync(&moved).await;
-
-    for name in replaced {
-        assert_eq!(owner.run(&shown(name)).await, "7 7 {7}", "{name}");
-    }
-    assert_eq!(owner.run(&shown("own")).await, "2 2 {2}");
-    assert_eq!(owner.run("SELECT count(*) FROM pyql.pending").await, "6");
-}
-
 /// The owner's table refers to a mirror whose agent cannot switch foreign keys off.
 pub(crate) async fn cascade_in_a_mirror(kind: Kind) {
     let mut moved = Move::new(kind, "mirror", ORDERS).await;
@@ -223,17 +128,74 @@ pub(crate) async fn cascade_in_a_mirror(kind: Kind) {
     assert_untouched(&moved, "child").await;
 }
 
+/// Each object with its definition, and a statement that changes it.
+const UNMARKED: [[&str; 3]; 5] = [
+    [
+        "VIEW v",
+        "AS TABLE users",
+        "CREATE OR REPLACE VIEW v AS SELECT 7 AS id",
+    ],
+    [
+        "MATERIALIZED VIEW m",
+        "AS TABLE users",
+        "REFRESH MATERIALIZED VIEW m",
+    ],
+    [
+        "FUNCTION f()",
+        "RETURNS int LANGUAGE sql AS 'SELECT 1'",
+        "CREATE OR REPLACE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 7'",
+    ],
+    ["TYPE t", "AS ENUM ('a')", "ALTER TYPE t ADD VALUE 'b'"],
+    ["SEQUENCE s", "", "ALTER SEQUENCE s INCREMENT 7"],
+];
+
+pub(crate) async fn changed_objects() {
+    let objects = UNMARKED.map(|[name, definition, _]| format!("; CREATE {name} {definition}"));
+    let mut moved = Move::new(
+        Kind::Postgres,
+        "source",
+        &format!("{USERS}{}", objects.concat()),
+    )
+    .await;
+    moved.join(&["--action=init"]).await;
+    let client = moved.client().await;
+    let mut owner = moved.direct().await;
+    let verify = "CALL pyql.verify()";
+    owner
+        .run("REVOKE ALL ON FUNCTION f FROM PUBLIC; GRANT SELECT ON m TO PUBLIC")
+        .await;
+    run(&client, "ALTER TABLE users RENAME TO people").await;
+    for [name, _, change] in UNMARKED {
+        run(&client, verify).await;
+        owner.run(change).await;
+        run(&client, "CREATE INDEX ON people (id)").await;
+        refused(failure(&client, verify).await, "changed or refreshed");
+        refused(
+            failure(&client, &format!("DROP {name}")).await,
+            "was changed in the source",
+        );
+        if name == "VIEW v" {
+            becomes(
+                &client,
+                "SELECT error LIKE '%\"v\" was changed%' FROM pyql.source",
+                "t",
+            )
+            .await;
+        }
+        run(&client, change).await;
+    }
+    run(&client, verify).await;
+    run(
+        &client,
+        &UNMARKED.map(|[name, ..]| format!("DROP {name};")).concat(),
+    )
+    .await;
+}
+
 /// A repair leaves the owner's column in place, so the tables are not equal.
 async fn added_column_is_reported(moved: &Move, client: &Client) {
     let mut owner = moved.direct().await;
-    if moved.kind == Kind::Postgres {
-        // An ordinary column would be followed.
-        owner
-            .run("ALTER TABLE users ADD extra int GENERATED ALWAYS AS IDENTITY")
-            .await;
-    } else {
-        owner.run("ALTER TABLE users ADD extra int").await;
-    }
+    owner.run("ALTER TABLE users ADD extra int").await;
     becomes(client, STATE, "quarantined").await;
     moved.step(&["repair"]).expect("the rows are repaired");
     refused(moved.step(&["verify"]), "column extra of table users");
@@ -509,12 +471,7 @@ async fn copy_and_release_spare_a_replaced_table(moved: &Move, client: &Client) 
         "SELECT endpoint FROM pyql.replicas ORDER BY id DESC LIMIT 1",
     )
     .await;
-    let remove = format!("CALL pyql.remove('{endpoint}')");
-    let said = failure(client, &remove).await.expect_err("a table is lost");
-    assert!(said.contains("table:users"), "{said}");
-    let names = said.split('\'').nth(1).expect("it names the losses");
-    let accepted = remove.replace(')', &format!(", accept => '{names}')"));
-    run(client, &accepted).await;
+    run(client, &format!("CALL pyql.remove('{endpoint}')")).await;
     eventually("the source is released", async || {
         owner.answer("INSERT INTO late (id) VALUES (2)").await
     })

@@ -1,4 +1,4 @@
-//! Three proxies with the same flags: their start and their servers.
+//! Three proxies with the same flags: their start, their servers, and copies of a proxy's directory.
 
 use std::net::{SocketAddr, TcpListener};
 use std::process::Command;
@@ -9,11 +9,10 @@ use pyql_base::platform::testing::private_loopback;
 use tokio_postgres::Client;
 
 use super::proxy::{NAMES, Server, directly, insert, port, try_directly, with_port};
-use super::survivors::{RELEASE, release_as_advised};
 use super::{Kind, output, refused};
 use crate::cluster::upgrades::previous_program;
 use crate::harness::group::PASSWORD;
-use crate::harness::proxied::Proxied;
+use crate::harness::proxied::{Proxied, proxy_command};
 use crate::harness::proxy::Proxy;
 use crate::harness::query::{answer, becomes, run};
 use crate::harness::sampling::rotate;
@@ -193,11 +192,6 @@ async fn growth() {
         "0A000"
     );
 
-    three.0[2].signal("-STOP");
-    let copy = three.0[2].copy_data();
-    three.0[2].signal("-CONT");
-    let clone = three.0[2].try_start_clone(copy).await;
-    refused(clone.map(|clone| clone.url()), "another proxy still runs");
     let is_list = |flag: &String| flag.starts_with("--proxies");
     let with_list = three.0[2].flags.clone();
     three.0[2].flags.retain(|flag| !is_list(flag));
@@ -241,47 +235,6 @@ async fn growth_after_an_upgrade() {
     run(&client, "ALTER TABLE items ADD price int").await;
     run(&client, &insert("c")).await;
     assert_eq!(directly(&urls[0], NAMES).await, "a b c");
-}
-
-/// The files of the previous release stay until its last proxy is upgraded.
-async fn rolling_upgrade() {
-    let server = Server::start(Kind::Postgres).await;
-    let source = server.shop().await;
-    let previous = previous_program();
-    let flags = flags_of_three();
-    let starts = flags
-        .iter()
-        .map(|flags| Proxied::try_launch(&previous, &source, &[], flags));
-    let started = join_all(starts).await.into_iter();
-    let mut three = Three(started.map(|proxy| proxy.expect("it starts")).collect());
-    three.await_health().await;
-    let has_file = |proxy: &Proxied| proxy.data().join("proxy").exists();
-
-    let new = crate::program();
-    let steps = [
-        (0, new),
-        (1, new),
-        (0, previous.as_str()),
-        (0, new),
-        (2, new),
-    ];
-    for (position, program) in steps {
-        assert!(three.0.iter().all(has_file));
-        let restarted = three.0[position].try_restart_as(program).await;
-        restarted.expect("it starts again");
-        three.await_health().await;
-        becomes(&three.0[position].client().await, NAMES, "a").await;
-    }
-    eventually("the files are logged", async || {
-        !three.0.iter().any(has_file)
-    })
-    .await;
-    for proxy in &mut three.0 {
-        proxy.kill();
-    }
-    join_all(three.0.iter_mut().map(Proxied::restart)).await;
-    becomes(&three.0[0].client().await, &insert("b"), "").await;
-    assert_eq!(directly(&source, NAMES).await, "a b");
 }
 
 /// The proxies get a mirror one after the other, and a later leader repairs it.
@@ -404,95 +357,60 @@ async fn node_without_urls() {
     assert!(!has_logged("out of sync"));
 }
 
-/// Kills all proxies, recovers from one of them, and starts that.
-async fn recover_from(mut three: Three, survivor: usize) -> Proxied {
-    three.0.iter_mut().for_each(Proxied::kill);
-    let mut proxy = three.0.swap_remove(survivor);
-    let mut recover = Command::new(crate::program());
-    output(recover.args(["recover", "--data"]).arg(proxy.data())).expect("it recovers");
+async fn copied_directory() {
+    let mut servers = [
+        Server::start(Kind::Postgres).await,
+        Server::start(Kind::Postgres).await,
+    ];
+    let urls = [servers[0].shop().await, servers[1].create("copy").await];
+    let mut proxy = try_start(&urls, &[]).await.expect("it starts");
+    proxy.terminate();
+    let directory = crate::directory();
+    let copy = directory.path().join("copy");
+    output(Command::new("cp").arg("-a").arg(proxy.data()).arg(&copy)).expect("it is copied");
     proxy.restart().await;
-    proxy
-}
+    becomes(&proxy.client().await, NAMES, "a").await;
 
-/// The survivor's log has all that the databases have.
-async fn recovery_without_a_loss() {
-    let server = Server::start(Kind::Postgres).await;
-    let urls = vec![server.shop().await, server.create("copy").await];
-    let three = Three::start(|_| urls.clone(), &[]).await;
-    let leader = three.leader().await;
-    run(
-        &three.0[leader].client().await,
-        "ALTER TABLE items ADD price int",
-    )
-    .await;
-    let proxy = recover_from(three, leader).await;
-    becomes(
-        &proxy.client().await,
-        "INSERT INTO items (name, price) VALUES ('b', 7)",
-        "",
-    )
-    .await;
-    proxy.await_sync().await;
-    for url in &urls {
-        assert_eq!(directly(url, "SELECT sum(price) FROM items").await, "7");
-    }
-}
-
-/// The survivor has missed a schema change, and so many writes.
-async fn recovery_behind_the_databases(writes: u32) {
-    let server = Server::start(Kind::Postgres).await;
-    let urls = vec![server.shop().await, server.create("copy").await];
-    let mut three = Three::start(|_| urls.clone(), &[]).await;
-    let leader = three.leader().await;
-    let survivor = (leader + 1) % 3;
-    three.0[survivor].kill();
-    let client = three.0[leader].client().await;
-    becomes(&client, "ALTER TABLE items ADD price int DEFAULT 1", "").await;
-    for _ in 0..writes {
-        run(&client, &insert("later")).await;
-    }
-
-    let mut proxy = recover_from(three, survivor).await;
-    let client = proxy.client().await;
-    for sql in [NAMES, &insert("refused")] {
-        assert_eq!(answer(&client, sql).await, "57P03", "{sql}");
-    }
-    becomes(&client, "SELECT state FROM pyql.replicas", "ahead ahead").await;
-    let url = format!("--url={}", proxy.rest);
-    let arguments = ["doctor", &url, "--user=admin", "--password", PASSWORD];
-    let report = output(Command::new(crate::program()).args(arguments));
-    let report = report.expect_err("there is a problem");
-    assert!(
-        report.contains(RELEASE) && !report.contains("repair"),
-        "{report}"
-    );
-
+    let data = format!("--data={}", copy.display());
+    let start_copy = |more: &[&str]| {
+        let fixed = [
+            "--db",
+            &urls[0],
+            "--mirror",
+            &urls[1],
+            &data,
+            "--admin-password",
+            PASSWORD,
+        ];
+        proxy_command(&[&fixed[..], more].concat())
+    };
+    refused(start_copy(&["--force"]), "another proxy still writes");
+    // The copy cannot tell a server that is down from a partition, in which the original has that server.
     proxy.kill();
-    release_as_advised(&urls[0], Some(&urls[1]));
-    let proxy = try_start(&urls, &["--replace".to_owned()]).await;
-    let proxy = proxy.expect("it starts");
-    run(&proxy.client().await, &insert("new")).await;
-    for url in [&urls[0], &urls[1], &proxy.url()] {
-        let prices = directly(url, "SELECT sum(price) FROM items").await;
-        assert_eq!(prices, (writes + 2).to_string(), "{url}");
-    }
+    servers[0].postgres().stop("-INT").await;
+    refused(start_copy(&[]), "cannot be asked whether the original");
+
+    // A directory that was only moved to another disk serves once it has seen all databases.
+    servers[0].postgres().wait();
+    std::fs::remove_dir_all(proxy.data()).expect("it is removed");
+    output(Command::new("cp").arg("-a").arg(&copy).arg(proxy.data())).expect("it is copied");
+    proxy.restart().await;
+    servers[1].postgres().stop("-INT").await;
+    proxy.restart().await;
 }
 
 tests! {
     #![ignore = "run by ./test"]
-    recovered_proxy_with_the_whole_log_serves: recovery_without_a_loss().await,
-    recovered_proxy_keeps_a_schema_change_that_it_has_missed: recovery_behind_the_databases(0).await,
-    recovered_proxy_keeps_many_writes_that_it_has_missed: recovery_behind_the_databases(50).await,
     leader_that_is_cut_off_from_a_server_transfers_the_leadership: cut_off_from_a_server().await,
     three_proxies_add_and_repair_a_mirror: new_mirror().await,
     proxy_that_has_never_led_refills_an_emptied_source: emptied_source().await,
     new_proxy_refills_an_emptied_source_from_the_log: rotate(Kind::SERVERS, new_proxy_refills),
     node_without_urls_passes_the_leadership_to_a_proxy: node_without_urls().await,
     one_proxy_grows_to_three_proxies_without_a_copy: growth().await,
+    copy_of_a_proxys_directory_does_not_serve_beside_the_original: copied_directory().await,
 }
 
 tests! {
     #![ignore = "run by ./test all"]
-    three_proxies_roll_forward_and_back_nightly: rolling_upgrade().await,
     upgraded_proxy_grows_to_three_proxies_nightly: growth_after_an_upgrade().await,
 }

@@ -10,7 +10,6 @@ use futures::SinkExt;
 use serde_json::json;
 use tokio_postgres::Client;
 
-use super::definitions::dumped;
 use super::proxy::{NAMES, Server, directly, port, superuser, with_port};
 use super::{FOLLOW, Kind, Move, SLEEPERS, failure, output, refused};
 use crate::backup::Tool;
@@ -321,10 +320,7 @@ async fn approvals() {
         .err();
     assert!(said.is_some_and(|said| said.contains("--allow-extension cube")));
 
-    let flags = [
-        "--allow-extension=fuzzystrmatch",
-        "--accept=extension:cube,trust:clerk",
-    ];
+    let flags = ["--allow-extension=fuzzystrmatch", "--accept=extension:cube"];
     let mut proxy = start(&source, &[], &flags).await;
     let owner = proxy.client().await;
     let unapproved = [
@@ -398,7 +394,7 @@ async fn dangerous_calls() {
     .await;
 }
 
-/// The mirror's user may not insert the source's own rows into `spatial_ref_sys`. A dump has them all the same.
+/// The mirror's user may not insert the source's own rows into `spatial_ref_sys`.
 async fn mirror_without_configuration() {
     let (_first, source) = with_postgis("shop").await;
     let (_second, mirror) = with_postgis("copy").await;
@@ -422,21 +418,6 @@ async fn mirror_without_configuration() {
     let pending = directly(&mirror, "SELECT reason FROM pyql.pending").await;
     assert!(pending.contains("needs INSERT"), "{pending}");
     assert_eq!(directly(&mirror, "SELECT count(*) FROM far").await, "2");
-
-    for options in [&["--data-only"][..], &["--inserts"]] {
-        let [through_pyql, direct] = [proxy.url(), source.clone()].map(|url| {
-            let dump = dumped(&url, options).join("\n");
-            let lines = dump
-                .lines()
-                .filter(|line| line.contains("900001\t") || line.contains("spatial_ref_sys"));
-            lines.map(str::to_owned).collect::<Vec<_>>()
-        });
-        assert!(
-            direct.iter().any(|line| line.contains("900001")),
-            "{direct:?}"
-        );
-        assert_eq!(through_pyql, direct);
-    }
 }
 
 /// A signal stands in for a function that crashes its server. A second call would sleep until the timeout.

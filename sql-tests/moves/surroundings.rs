@@ -296,7 +296,7 @@ async fn mirror_that_cannot_be_opened() {
     let [source, mirror] = shop_and_copy(&server, "app", "CREATE TABLE items (id int)").await;
     let obstacle =
         "CREATE FUNCTION public.refuse() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN
-            IF current_query() ~ 'EXISTS pyql.source_rows' THEN RAISE 'not on this server'; END IF;
+            IF current_query() ~ 'source_rows' THEN RAISE 'not on this server'; END IF;
         END $$;
         CREATE EVENT TRIGGER refuse ON ddl_command_start EXECUTE FUNCTION public.refuse()";
     let owner = as_superuser(&server, "copy");

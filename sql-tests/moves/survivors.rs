@@ -333,67 +333,6 @@ async fn proxy_goes_back_in_time() {
     }
 }
 
-/// Returns a snapshot of a running proxy's directory. `meanwhile` runs while the proxy is frozen.
-fn snapshot_of(proxy: &Proxied, meanwhile: impl FnOnce()) -> tempfile::TempDir {
-    let saved = crate::directory();
-    proxy.signal("-STOP");
-    meanwhile();
-    copy_directory(&proxy.data(), saved.path());
-    proxy.signal("-CONT");
-    saved
-}
-
-/// Checks the first answers after a start, without waiting for anything.
-async fn assert_stopped(proxy: &Proxied) {
-    let client = proxy.client().await;
-    let in_block = "BEGIN; INSERT INTO items (name) VALUES ('x') RETURNING id";
-    assert_eq!(answer(&proxy.client().await, in_block).await, "57P03");
-    for sql in [NAMES, "SELECT nextval('items_id_seq')", &insert("refused")] {
-        assert_eq!(answer(&client, sql).await, "57P03", "{sql}");
-    }
-}
-
-/// The mirror has missed the later write, and so matches the old log.
-async fn old_mirror_does_not_serve() {
-    let server = Server::start(Kind::Postgres).await;
-    let mut pair = Pair::on(&server, &[]).await;
-    let saved = snapshot_of(&pair.proxy, || pair.cut([false, true]));
-    becomes(&pair.proxy.client().await, &insert("b"), "").await;
-    pair.proxy.kill();
-    pair.cut([false, false]);
-    copy_directory(saved.path(), &pair.proxy.data());
-    for _ in 0..2 {
-        pair.proxy.restart().await;
-        assert_stopped(&pair.proxy).await;
-        becomes(&pair.proxy.client().await, STATES, "ahead failing").await;
-    }
-    assert_eq!(directly(&pair.urls[0], NAMES).await, "a b");
-
-    // The owner gives the later write up.
-    becomes(&pair.proxy.client().await, "CALL pyql.repair_source()", "").await;
-    pair.heals(NAMES, "a").await;
-}
-
-/// Each start makes the old log longer, until it ends behind the one write that it lacks.
-async fn restarts_hide_no_write() {
-    let mut server = Server::start(Kind::Postgres).await;
-    let mut proxy = Proxied::start(&server.shop().await, &[]).await;
-    let saved = snapshot_of(&proxy, || {});
-    becomes(&proxy.client().await, &insert("b"), "").await;
-    proxy.kill();
-    server.postgres().stop("-INT").await;
-    copy_directory(saved.path(), &proxy.data());
-    for _ in 0..2 {
-        proxy.restart().await;
-        becomes(&proxy.client().await, STATES, "failing").await;
-    }
-    proxy.kill();
-    server.postgres().wait();
-    proxy.restart().await;
-    assert_stopped(&proxy).await;
-    becomes(&proxy.client().await, STATES, "ahead").await;
-}
-
 /// The agent keeps running, and so knows a later term.
 async fn nodes_go_back_in_time() {
     let mut bed = Testbed::start().await;
@@ -448,8 +387,6 @@ tests! {
     log_for_an_absent_mirror_stays_within_the_budget: absent_mirror_gets_only_the_budget().await,
     crashed_source_gets_its_unlogged_rows_back: unlogged_tables_are_refilled().await,
     advice_for_a_restored_proxy_keeps_all_rows: proxy_goes_back_in_time().await,
-    old_directory_serves_no_row_of_a_mirror_that_matches_it: old_mirror_does_not_serve().await,
-    old_directory_is_noticed_after_restarts_without_its_source: restarts_hide_no_write().await,
     restored_node_refuses_writes_and_the_doctor_says_why: nodes_go_back_in_time().await,
 }
 

@@ -94,37 +94,6 @@ async fn revocation_survives() {
     becomes(&upgrade.moved.client().await, granted, "f t").await;
 }
 
-/// A repair needs a permit, so it changes nothing until the node and the agent know permits.
-async fn repair_waits(order: [Process; 3]) {
-    let mut upgrade = Upgrade::start(&previous_program(), Kind::File, &["--action=init"]).await;
-    let client = upgrade.in_sync().await;
-    let mut owner = upgrade.moved.direct().await;
-    let edit = "UPDATE _pyql_guard SET refuses = false; INSERT INTO written VALUES (7)";
-    owner.run(edit).await;
-    becomes(&client, STATE, "quarantined").await;
-    let rows = "SELECT id FROM written ORDER BY id";
-    let [first, second, last] = order;
-    upgrade.upgrade(first).await;
-    if first != Process::Node {
-        upgrade.upgrade(second).await;
-    }
-    eventually("the repair is refused", async || {
-        let said = upgrade.moved.step(&["repair"]).expect_err("it must wait");
-        said.contains("upgraded") || said.contains("still quarantined")
-    })
-    .await;
-    assert_eq!(owner.run(rows).await, "0 7");
-
-    upgrade.upgrade(second).await;
-    upgrade.upgrade(last).await;
-    eventually("the source is repaired", async || {
-        upgrade.moved.step(&["repair"])
-    })
-    .await;
-    upgrade.in_sync().await;
-    assert_eq!(owner.run(rows).await, "0");
-}
-
 /// A column that 0.5.0 has imported as text is not copied again. A partition that it has given the
 /// column order of its parent is.
 async fn old_forms_are_followed() {
@@ -600,21 +569,16 @@ async fn proxy_of(program: &str, engine: Engine, of_mirror: Option<Engine>) {
     assert_undisturbed(&client, &oids).await;
 
     directly(&source, CHANGE_VIEW).await;
-    if engine == Engine::Postgres {
-        let shown = "SELECT pg_get_viewdef('cheap') LIKE '%> 9%'";
-        becomes(&client, shown, "t").await;
-    } else {
-        eventually("the changed view is reported", async || {
-            let verified = failure(&client, "CALL pyql.verify()").await;
-            verified.is_err_and(|error| error.contains("cheap"))
-        })
-        .await;
-    }
+    eventually("the changed view is reported", async || {
+        let verified = failure(&client, "CALL pyql.verify()").await;
+        verified.is_err_and(|error| error.contains("cheap"))
+    })
+    .await;
     directly(&source, "ALTER TABLE notes ADD extra int").await;
-    if has_mirror && engine != Engine::Postgres {
+    if has_mirror {
         becomes(&client, STATE, "quarantined").await;
     } else {
-        // The column is imported, but not the unchanged objects.
+        // The only replica is imported again, but not its unchanged objects.
         becomes(&client, "SELECT count(extra) FROM notes", "0").await;
         becomes(&client, OIDS, &oids).await;
     }
@@ -623,8 +587,6 @@ async fn proxy_of(program: &str, engine: Engine, of_mirror: Option<Engine>) {
 tests! {
     #![ignore = "run by ./test all"]
     upgrade_keeps_a_revocation_from_public_nightly: revocation_survives().await,
-    repair_waits_for_the_upgrade_of_the_agent_nightly: repair_waits(NODE_FIRST).await,
-    repair_waits_for_the_upgrade_of_the_node_nightly: repair_waits(NODE_LAST).await,
     upgrade_keeps_following_unknown_types_as_text_nightly: old_forms_are_followed().await,
     postgresql_serves_with_the_node_upgraded_first_nightly: serving(Kind::Postgres, NODE_FIRST).await,
     postgresql_serves_with_the_agents_upgraded_first_nightly: serving(Kind::Postgres, NODE_LAST).await,

@@ -24,12 +24,6 @@ from proxy import Proxy
 from regression import scheduled
 
 
-def trusted_owners(script):
-    """The flags with which an operator lets the code of a script's other owners run as the proxy's user."""
-    roles = re.findall(r"(?i)\b(?:SET (?:LOCAL )?ROLE(?: TO)?|AUTHORIZATION|OWNER TO) '?(\w+)", script)
-    return [f"--accept=trust:{role}" for role in sorted({role.lower() for role in roles})]
-
-
 def files(source):
     directory = pathlib.Path(source) / "src/test/regress"
     for name in scheduled(directory):
@@ -50,7 +44,7 @@ def failures(program, ports, name, path):
     kind = ComparisonWithEmbedded if answers.is_regression_file(name) else answers.Comparison
     comparison = (ComparisonOnOtherServer if is_on_other_server(name) else kind)(name, path)
     comparison.run_before(direct, twin, source)
-    with contextlib.closing(Proxy(program, source, mirror, [*approvals(comparison.script.text), *trusted_owners(comparison.script.text)])) as proxy:
+    with contextlib.closing(Proxy(program, source, mirror, approvals(comparison.script.text))) as proxy:
         if problem := proxy.start():
             yield "join", problem
             return

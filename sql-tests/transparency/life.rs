@@ -257,7 +257,7 @@ impl Life {
             Step::Release => self.release().await,
             Step::StaleRestart => {
                 // With an empty directory, it would be a new proxy for a free database.
-                if self.phase == Phase::Orphaned || self.proxy().data().join("log").exists() {
+                if self.phase == Phase::Orphaned || self.proxy().data().join("proxy").exists() {
                     let started = self.proxy().try_restart().await;
                     started.expect_err("the proxy has no database any more");
                 }

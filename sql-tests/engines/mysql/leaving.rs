@@ -116,8 +116,7 @@ pub(crate) async fn leave_and_return() -> Result<Vec<String>, String> {
             "SELECT endpoint FROM pyql.replicas WHERE engine = 'mysql'",
         )
         .await;
-        let remove = format!("CALL pyql.remove('{endpoint}', '{{missing-objects}}')");
-        run(&client, &remove).await;
+        run(&client, &format!("CALL pyql.remove('{endpoint}')")).await;
         assert!(!agent.log.text().contains("pyql_range_id"));
         if cluster == "first" {
             agent.says("the tables are ordinary ones").await?;

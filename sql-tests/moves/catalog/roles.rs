@@ -203,7 +203,10 @@ pub(super) async fn behind_the_proxy() -> Vec<String> {
         ("ALTER ROLE clerk PASSWORD 'chosen-1'", "42501"),
         ("SET ROLE readers; SELECT count(id) FROM notes", "0"),
     ];
-    let mut wrong = Vec::new();
+    let mut wrong = missing(
+        &proxy.log.text(),
+        &["can run code as the URL's user, such as eve"],
+    );
     check(&proxy.client().await, &expected, &mut wrong).await;
     wrong
 }

@@ -227,7 +227,7 @@ alter table t drop "end", drop "like", drop "null";
 -- released plain: insert into t values (1, 'a!')
 
 -- odd-indexes [lite] a column takes its indexes with it, also those that pyql has not imported
--- before: create table t (id int primary key, n int, "desc" text); create index by_path on t (json_extract("desc", '$.a')); create index partial on t (n) where "desc" glob '[ab]*'; create index by_n on t (n desc);
+-- before: create table t (id int primary key, n int, "desc" text); create index by_path on t (json_extract("desc", '$.a')); create index partial on t (n) where "desc" glob 'a*'; create index by_n on t (n desc);
 -- reference: create table t (id bigint primary key, n bigint, "desc" text);
 alter table t drop "desc";
 -- released by_n: select name from pragma_index_list('t') where origin = 'c'

@@ -83,7 +83,6 @@ impl CallHandler<'_> {
                     checksum: made.checksum,
                     schema: made.schema,
                     length: disk.length(&self.path(copy)).map_err(failed)?,
-                    permit: None,
                 }))
             }
             EndpointRequest::ReadCopy { copy, offset } => {
@@ -149,7 +148,6 @@ impl CallHandler<'_> {
             file: file_at(self.path(head.copy)),
             schema: head.schema,
             term: self.term,
-            permit: head.permit,
         }
     }
 }

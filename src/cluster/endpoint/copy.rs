@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::future::BoxFuture;
 use pyql_base::runtime::Runtime;
-use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::Schema;
 use pyql_engine::transfer::CopyReader;
 use pyql_macros::boxed_async;
@@ -96,8 +95,6 @@ pub struct CopySource {
     pub file: CopyFile,
     /// The term of the leader that wants it installed. It is checked again during the work.
     pub term: Option<Term>,
-    /// What the copy may overwrite in the database of an external replica.
-    pub permit: Option<Permit>,
 }
 
 impl CopySource {
@@ -114,7 +111,6 @@ impl CopySource {
         CopySource {
             schema: self.schema.clone(),
             file: CopyFile::borrowed(self.file.path().to_owned()),
-            permit: self.permit.clone(),
             ..*self
         }
     }

@@ -7,7 +7,6 @@ use futures::future::BoxFuture;
 use pyql_base::limits::NodeLimits;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::SequenceValues;
-use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::Schema;
 use pyql_engine::release::{Losses, ReleaseMode};
 use pyql_engine::transfer::CopyReader;
@@ -69,7 +68,6 @@ pub trait LocalEndpoint: ApplyEndpoint + LeaseEndpoint + CopyEndpoint + VerifyEn
     async fn stream_in(
         &self,
         _rows: Box<dyn CopyReader>,
-        _permit: Option<Permit>,
         _term: Option<Term>,
         _progress: Arc<CopyProgress>,
     ) -> Result<ReplicaPosition, Fault> {

@@ -13,7 +13,6 @@ use std::time::Duration;
 use pyql_base::msgpack;
 use pyql_catalog::group::{Format, Version};
 use pyql_catalog::native::ServerProfile;
-use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{EngineKind, SequenceValues};
 use pyql_engine::index_build::{BuildRequest, BuildState};
@@ -205,9 +204,6 @@ pub struct CopyHead {
     pub schema: Arc<Schema>,
     /// The size of the copy in bytes.
     pub length: u64,
-    /// See [`CopySource::permit`](crate::CopySource::permit). An agent of 0.6.0 ignores it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub permit: Option<Permit>,
 }
 
 /// A delivery without the content of its entries; see [`super::Apply`].

@@ -20,4 +20,3 @@ pub use open::{OpenReplica, open_embedded};
 pub use pushdown::service::QueryService;
 pub use pyql_db_server::pool::{CONNECTIONS_DEFAULT, set_connections_max};
 pub use reads::ReadService;
-pub use server::SAVED_ROWS_DIRECTORY;

@@ -140,14 +140,6 @@ impl CatalogAdmin {
         }
     }
 
-    /// Waits until this node has applied all that the system log had committed before the call. A
-    /// lease only proves that for the changes that concern clients.
-    pub async fn catch_up(&self) -> Result<()> {
-        let nothing = self.with_conditions(CatalogCommand::Nothing);
-        let (index, _) = self.send(nothing, None).await?;
-        self.group.parts.link.apply(index).await
-    }
-
     /// Whether the system log has the change for which an earlier leader of this group has logged
     /// a request. If not, it never will.
     pub async fn was_logged(&self, request: Relayed) -> Result<bool> {

@@ -1,7 +1,7 @@
 //! Makes a release final: the flags of an agent let its database join only once.
 //!
 //! An agent repeats its flags at each start. The catalog remembers which flags have made a database
-//! a replica, and which databases were released. Neither brings such a database back.
+//! a replica, and they do not bring it back after it has left.
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::joins::{JoinChange, UsedConsent};
@@ -17,7 +17,7 @@ use super::endpoints::ask_agent;
 use super::joining::{JoinManager, SECOND_MAX, has_name, known_replica, refuse_clash};
 
 /// What the flags of a starting agent permit.
-pub struct AgentFlags {
+pub struct Consent {
     /// See [`UsedConsent::user`].
     pub user: UserId,
     /// See [`UsedConsent::flags`].
@@ -28,7 +28,7 @@ pub struct AgentFlags {
     pub rejoin: Vec<String>,
 }
 
-impl AgentFlags {
+impl Consent {
     fn renews(&self, used: &UsedConsent) -> bool {
         self.rejoin.contains(&code(used))
     }
@@ -43,21 +43,13 @@ fn is_marked(found: &DatabaseDescription) -> bool {
     found.cluster.is_some() || found.source_of.is_some()
 }
 
-fn is_empty(found: &DatabaseDescription) -> bool {
-    !is_marked(found) && found.tables.is_empty()
-}
-
 fn is_handed_over(cluster: &ClusterState) -> bool {
     let source = cluster.schema.source.as_ref();
     source.is_some_and(|source| source.phase == Phase::HandedOver)
 }
 
 /// Whether a join would move tables of the database aside.
-fn would_replace(
-    cluster: &ClusterState,
-    found: &DatabaseDescription,
-    consent: &AgentFlags,
-) -> bool {
+fn would_replace(cluster: &ClusterState, found: &DatabaseDescription, consent: &Consent) -> bool {
     consent.replace && refuse_clash(cluster, found).is_err()
 }
 
@@ -79,7 +71,7 @@ fn has_all_tables(cluster: &ClusterState, found: &DatabaseDescription) -> bool {
 
 impl JoinManager {
     /// The earlier uses of the same flags, the newest first.
-    fn uses_of(&self, consent: &AgentFlags) -> Vec<UsedConsent> {
+    fn uses_of(&self, consent: &Consent) -> Vec<UsedConsent> {
         let catalog = self.group.catalog();
         let all = catalog.joins.consents.iter().rev();
         all.filter(|used| used.user == consent.user && used.flags == consent.flags)
@@ -93,7 +85,7 @@ impl JoinManager {
         &self,
         cluster: &ClusterState,
         found: &DatabaseDescription,
-        consent: &AgentFlags,
+        consent: &Consent,
     ) -> Result<()> {
         let mut uses = self.uses_of(consent);
         if uses.iter().any(|used| consent.renews(used)) {
@@ -104,9 +96,7 @@ impl JoinManager {
             uses.retain(|used| used.endpoint == found.database);
         }
         for used in &uses {
-            if self.is_released(cluster, found, used)
-                || self.takes_over_again(cluster, found, consent, used).await
-            {
+            if self.has_left(cluster, found, consent, used).await {
                 let next_step = if is_marked(found) {
                     "Its agent has missed the release, so it still refuses direct writes: run `pyql release --force --db URL`"
                 } else {
@@ -136,44 +126,31 @@ impl JoinManager {
         Ok(())
     }
 
-    /// Whether the catalog has the release of the database that has used the flags. An empty database
-    /// may take its place.
-    fn is_released(
+    /// Whether the database is the one that has used a consent, and was released since.
+    async fn has_left(
         &self,
         cluster: &ClusterState,
         found: &DatabaseDescription,
-        used: &UsedConsent,
-    ) -> bool {
-        let is_replica = |endpoint| known_replica(cluster, endpoint).is_some();
-        let catalog = self.group.catalog();
-        catalog.joins.release_of(used.endpoint).is_some()
-            && !is_replica(used.endpoint)
-            && !is_replica(found.database)
-            && !is_empty(found)
-    }
-
-    /// Whether the flags would take the tables of their database over a second time. They permit that
-    /// once, which protects a release that no log has: one without the nodes, or one by 0.6.0.
-    async fn takes_over_again(
-        &self,
-        cluster: &ClusterState,
-        found: &DatabaseDescription,
-        consent: &AgentFlags,
+        consent: &Consent,
         used: &UsedConsent,
     ) -> bool {
         let would_replace = would_replace(cluster, found, consent);
         if known_replica(cluster, found.database).is_some() {
-            // A source that lacks tables is not taken over, but waits for its repair.
-            let takes_tables = if cluster.schema.is_source(found.database) {
+            // A release without the nodes leaves the replica in their log. A source that was emptied
+            // has lost its marks too, but lacks tables until it is restored.
+            let has_left = if cluster.schema.is_source(found.database) {
                 !is_marked(found) && has_all_tables(cluster, found)
             } else {
                 found.forbids_replace && would_replace
             };
-            return takes_tables && used.endpoint == found.database;
+            return has_left && used.endpoint == found.database;
         }
-        // A mirror that was removed without its release still has pyql's tables.
-        let is_fenced_mirror = found.cluster == Some(cluster.id) && found.source_of.is_none();
-        if is_empty(found) || is_fenced_mirror {
+        let is_empty = !is_marked(found) && found.tables.is_empty();
+        // The nodes remove a mirror that stays away, without releasing it.
+        let returns = found.cluster == Some(cluster.id)
+            && found.source_of.is_none()
+            && !is_handed_over(cluster);
+        if is_empty || returns {
             return false;
         }
         let earlier = known_replica(cluster, used.endpoint).map(|replica| &replica.location);
@@ -191,19 +168,9 @@ impl JoinManager {
     }
 
     /// Records that the flags have made the database with this endpoint id a replica.
-    pub async fn use_consent(&self, endpoint: uuid::Uuid, consent: &AgentFlags) -> Result<()> {
+    pub async fn use_consent(&self, endpoint: uuid::Uuid, consent: &Consent) -> Result<()> {
         let uses = self.uses_of(consent);
         let renewed = uses.iter().find(|used| consent.renews(used));
-        let admin = CatalogAdmin::new(&self.group);
-        let mut rejoined = vec![endpoint];
-        rejoined.extend(renewed.map(|used| used.endpoint));
-        for endpoint in rejoined {
-            let is_released = self.group.catalog().joins.release_of(endpoint).is_some();
-            if is_released {
-                let change = JoinChange::Rejoin(endpoint);
-                admin.change(CatalogCommand::Joins(change)).await?;
-            }
-        }
         let is_recorded = renewed.is_none() && uses.iter().any(|used| used.endpoint == endpoint);
         if is_recorded {
             return Ok(());
@@ -215,6 +182,8 @@ impl JoinManager {
             code: self.group.runtime.random_u64() as u32,
         };
         let change = JoinChange::UseConsent(used, renewed.map(|used| used.code));
-        admin.change(CatalogCommand::Joins(change)).await
+        CatalogAdmin::new(&self.group)
+            .change(CatalogCommand::Joins(change))
+            .await
     }
 }

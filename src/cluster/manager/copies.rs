@@ -257,7 +257,7 @@ impl JoinManager {
                 if !candidate.is_source
                     && let Some(handle) = replicas.handle(replica.id)
                 {
-                    handle.update(|status| status.rows.demand_copy());
+                    handle.update(|status| status.must_copy = true);
                 }
                 return Ok(Some(format!("it was changed directly ({change})")));
             }

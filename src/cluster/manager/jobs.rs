@@ -78,7 +78,7 @@ impl ClusterManager {
 
 /// The job that writes a replica's file anew, once it has counted its rows.
 fn conversion_of(replica: &ReplicaHandle) -> Option<JobView> {
-    let (done, total) = replica.status().repairs.conversion()?.1.get();
+    let (done, total) = replica.status().conversion?.1.get();
     (total > 0).then(|| JobView {
         kind: "convert".into(),
         replica: Some(replica.id),
@@ -93,7 +93,7 @@ fn conversion_of(replica: &ReplicaHandle) -> Option<JobView> {
 /// The job that brings a replica in sync, if it needs one.
 fn job_of(replica: ReplicaView) -> Option<JobView> {
     let (kind, state) = match (replica.id, &*replica.state) {
-        (None, _) | (_, "in_sync" | "followed" | "leaving" | "released") => return None,
+        (None, _) | (_, "in_sync" | "followed") => return None,
         (_, "copying" | "catching_up") => ("repair", "running"),
         (_, "quarantined" | "lost" | "failing") => ("repair", "waiting"),
         _ => ("repair", "queued"),

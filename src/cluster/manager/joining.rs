@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::Table;
 use pyql_catalog::{Agent, ClusterState, EngineKind, Replica, ReplicaLocation, SequenceValues};
 use pyql_endpoint::message::DatabaseDescription;
@@ -140,16 +139,13 @@ impl JoinManager {
         agent.place = Some(place_of(cluster, applicant, found));
         let is_imported = cluster.schema.is_source(found.database);
         if !is_imported {
-            let permit = applicant
-                .replace
-                .then(|| Permit::for_replace(found.database));
-            if known_replica(cluster, found.database).is_none() && permit.is_none() {
+            if known_replica(cluster, found.database).is_none() && !applicant.replace {
                 refuse_clash(cluster, found)?;
             }
             self.tell_where_to_write(applicant, found).await?;
             let told = self
                 .connect(applicant, found)?
-                .record_permit(permit.as_ref())
+                .allow_replace(applicant.replace)
                 .await;
             told.map_err(|fault| Error::unavailable(cannot_join(&agent, &fault).message()))?;
         }
@@ -384,6 +380,29 @@ impl JoinManager {
             .await
     }
 
+    /// Removes the replica in the database of an agent from its data cluster.
+    pub async fn remove_endpoint(
+        &self,
+        cluster: &ClusterState,
+        endpoint: uuid::Uuid,
+    ) -> Result<()> {
+        let replica = known_replica(cluster, endpoint).ok_or_else(|| {
+            let name = self
+                .open
+                .get()
+                .and_then(|cluster| cluster.entry())
+                .map(|entry| entry.name.clone());
+            let name = name.unwrap_or_default();
+            let message = format!("endpoint {endpoint} was not found in cluster {name}");
+            Error::new(SqlState::UNDEFINED_OBJECT, message)
+        })?;
+        if let ReplicaLocation::Embedded(node) = replica.location {
+            let message = format!("node {node} keeps this replica itself");
+            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
+        }
+        self.open.remove_replica(replica.id).await
+    }
+
     /// Sets a replica's share of the reads. Fails with 22023 if the weight is out of range, and
     /// with 42704 if the data cluster has no such replica.
     pub async fn set_weight(
@@ -425,7 +444,7 @@ impl JoinManager {
         };
         let replica = cluster.replicas.get(&id).ok_or_else(unknown)?;
         cluster.schema.check_open()?;
-        let obstacle = if replica.state.needs_repair() || replica.state.is_departing() {
+        let obstacle = if replica.state.needs_repair() {
             "it is not in sync"
         } else if cluster.schema.is_shared() {
             "the tables come from several databases, each of which decides about its own"
@@ -450,10 +469,15 @@ impl JoinManager {
         ))
     }
 
-    /// Removes a replica without telling its agent, which may start again at any time. Unless it was
-    /// released, its tables are still known as a copy, and do not keep it from joining again.
-    pub async fn remove_fenced(&self, replica: ReplicaId) -> Result<()> {
-        self.open.remove_replica(replica).await
+    /// Removes a replica without telling its agent, which may start again at any time. Its tables
+    /// are then still known as a copy, and do not keep it from joining again.
+    pub async fn remove_keeping_tables(&self, replica: ReplicaId) -> Result<()> {
+        let member = self.open.get()?.replicas.handle(replica);
+        let member = member.ok_or_else(|| Error::unavailable("the replica is not served"))?;
+        member.update(|status| status.keeps_tables = true);
+        let removed = self.open.remove_replica(replica).await;
+        member.update(|status| status.keeps_tables = removed.is_ok());
+        removed
     }
 }
 

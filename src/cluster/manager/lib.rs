@@ -30,7 +30,6 @@ mod compact;
 pub mod consent;
 pub mod copies;
 mod drain;
-pub mod dropping;
 mod endpoints;
 mod group;
 mod hibernation;

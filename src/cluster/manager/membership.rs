@@ -222,7 +222,7 @@ impl Membership {
     /// Whether a replica is in sync and compared, and after a crash would lack only entries that the log has.
     fn is_durable(&self, replica: &Replica) -> bool {
         let member = self.cluster.replicas.handle(replica.id);
-        let position = member.and_then(|handle| handle.position());
+        let position = member.and_then(|handle| handle.status().position);
         let first = self.group.log.first_index();
         replica.state == ReplicaState::InSync
             && !replica.is_uncompared()

@@ -8,14 +8,11 @@ use std::sync::atomic::Ordering;
 use parking_lot::{Mutex, RwLock};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::Cluster;
-use pyql_catalog::proxied::ProxiedChange;
 use pyql_catalog::source::RoleOrigin;
-use pyql_raft::command::CatalogCommand;
 use pyql_types::id::{ClusterId, UserId};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::admin::CatalogAdmin;
 use super::group::NodeParts;
 
 /// The maximum number of orders that the proxy has not begun.
@@ -158,13 +155,6 @@ pub fn proxied_name_error(name: &str) -> Error {
 fn starting_up() -> Error {
     Error::unavailable("the database system is starting up")
         .detail("The proxy is importing the schema of its source.")
-}
-
-impl CatalogAdmin {
-    /// Logs how far a database of the proxies has come. Fails with 55000 beside a node of 0.6.0.
-    pub async fn change_proxied(&self, change: ProxiedChange) -> Result<()> {
-        self.change(CatalogCommand::Proxied(change)).await
-    }
 }
 
 impl NodeParts {

@@ -57,8 +57,7 @@ impl ClusterManager {
                 .replicas
                 .source_in(database)?
                 .status()
-                .repairs
-                .private_reason()
+                .private_reason
         };
         let out_of_sync = logged.map(|reason| private().unwrap_or(reason));
         let verified = source.verification.as_ref();
@@ -128,16 +127,13 @@ impl ClusterManager {
             .unwrap_or_default();
         let now = self.group.runtime.now();
         let is_slow = member.as_ref().is_some_and(|member| member.is_slow(now));
-        let position = status.deliveries.position();
-        let reached = position.map_or(0, |position| position.applied.0);
-        let last_known = status
-            .deliveries
-            .last_reported()
-            .map_or(reached, |reported| reported.0);
-        let progress = status.repairs.progress();
+        let position = status.position;
+        let reached = position.as_ref().map_or(0, |position| position.applied.0);
+        let last_known = status.last_reported.map_or(reached, |reported| reported.0);
+        let progress = status.progress.as_ref();
         let pace = progress.map(|progress| progress.pace(now));
         let pace = pace.unwrap_or_default();
-        let granted = status.lease.granted_at();
+        let granted = status.lease_granted_at;
         let lease = granted.and_then(|at| LEASE.get().checked_sub(now.since(at)));
         let reads = self.group.parts.metrics.reads.of_all_nodes(replica.id.0);
         let is_source = definition.schema.is_source(replica.endpoint);
@@ -157,20 +153,22 @@ impl ClusterManager {
             cluster: name.to_owned(),
             endpoint: replica.endpoint,
             engine: replica.engine.name().into(),
-            state: if status.rows.is_lost() {
+            state: if status.lost {
                 LOST.into()
             } else {
                 self.shown_state(definition, replica).into()
             },
             lease_seconds: lease.map(|lease| lease.as_secs_f64()),
             applied: reached,
-            durable: position.map_or(0, |position| position.durable.0),
+            durable: position.as_ref().map_or(0, |position| position.durable.0),
             behind: match replica.state {
                 ReplicaState::Followed => 0,
                 _ => definition.last_write.0.saturating_sub(last_known),
             },
             in_flight: member.map_or(0, |member| member.in_flight.load(Ordering::Relaxed) as u64),
-            phase: progress.map(|progress| progress.phase().name().into()),
+            phase: status
+                .progress
+                .map(|progress| progress.phase().name().into()),
             rows_done: pace.rows,
             rows_total: pace.of_rows,
             rows_per_second: pace.rows_per_second,
@@ -182,7 +180,7 @@ impl ClusterManager {
                 .place()
                 .is_some_and(|place| place.proxied_server.is_some()),
             is_slow,
-            reason: match status.rows.is_lost() {
+            reason: match status.lost {
                 true => cluster.replicas.health.advice(),
                 false if replica.state == ReplicaState::InSync => self.reason_in_sync(replica),
                 false => replica.reason.clone(),

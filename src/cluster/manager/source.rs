@@ -44,20 +44,19 @@ pub enum Order {
     SetNativeMode(bool),
     /// Gives the privileges of a role to the source's role with this name.
     MapRole(pyql_types::id::UserId, String),
-    /// Gives back the source with this uuid, whose join has failed or was cancelled.
-    UndoJoin(uuid::Uuid),
     /// Gives the source back, and keeps the data cluster's tables if their import is complete. The uuid
-    /// names one of several sources. Here and below, the consent covers what would be lost.
-    RemoveSource(Option<uuid::Uuid>, Consent),
-    /// Gives the mirror with this uuid back.
-    RemoveMirror(uuid::Uuid, Consent),
-    /// Closes the data cluster for writes, and leaves its tables to the mirror with this uuid.
-    HandOver(uuid::Uuid, Consent),
+    /// names one of several sources.
+    Detach(Option<uuid::Uuid>),
+    /// Closes the data cluster for writes, and leaves its tables to a mirror.
+    Release {
+        /// The uuid of the external replica that keeps the tables.
+        database: uuid::Uuid,
+        /// What the owner accepts that the mirror lacks.
+        consent: Consent,
+    },
     /// Closes the data cluster for writes, and gives all its external replicas back.
-    ReleaseAll(ReleaseOptions, Consent),
-    /// Gives all external replicas back, unless that loses something, and drops the data cluster.
-    Drop,
-    /// Accepts writes again after [`Order::HandOver`] or [`Order::ReleaseAll`].
+    ReleaseAll(ReleaseOptions),
+    /// Accepts writes again after [`Order::Release`] or [`Order::ReleaseAll`].
     Reopen,
 }
 
@@ -66,8 +65,10 @@ pub enum Order {
 pub struct ReleaseOptions {
     /// Whether only the checks are made.
     pub is_dry_run: bool,
-    /// Whether the owner accepts that a database lacks writes, or stays fenced.
+    /// Whether the owner accepts that a database lacks writes.
     pub force: bool,
+    /// What the owner accepts that the mirrors lack, if no source has it.
+    pub consent: Consent,
     /// Whether the owner accepts that a data cluster without embedded replicas is dropped.
     pub drops_database: bool,
 }
@@ -93,15 +94,10 @@ pub struct Attachment {
 /// Receives the notices of an order, or its error.
 pub type Reply = oneshot::Sender<Result<Vec<String>>>;
 
-/// The receiving end of a queue of orders.
-pub type Orders = mpsc::Receiver<(Order, Reply)>;
-
 /// The queue of [`Order`]s of one term, and the status of the task that carries them out.
 pub struct SourceLink {
     orders: mpsc::Sender<(Order, Reply)>,
-    /// The removals of mirrors, which wait for no step with the source.
-    removals: mpsc::Sender<(Order, Reply)>,
-    unclaimed: Mutex<Option<[Orders; 2]>>,
+    unclaimed: Mutex<Option<mpsc::Receiver<(Order, Reply)>>>,
     /// Ends the step that the task is in, for an order that makes it pointless.
     pub interruption: Notify,
     /// What the task has last reported. The fields that come from the log are not set.
@@ -113,11 +109,9 @@ pub struct SourceLink {
 impl Default for SourceLink {
     fn default() -> SourceLink {
         let (orders, unclaimed) = mpsc::channel(ORDERS_MAX);
-        let (removals, unclaimed_removals) = mpsc::channel(ORDERS_MAX);
         SourceLink {
             orders,
-            removals,
-            unclaimed: Mutex::new(Some([unclaimed, unclaimed_removals])),
+            unclaimed: Mutex::new(Some(unclaimed)),
             interruption: Notify::new(),
             status: Mutex::default(),
             subject: Mutex::default(),
@@ -133,8 +127,8 @@ impl SourceLink {
         }
     }
 
-    /// Returns the orders to the first caller, with each [`Order::RemoveMirror`] in the second queue.
-    pub fn take_orders(&self) -> Option<[Orders; 2]> {
+    /// Returns the orders to the first caller.
+    pub fn take_orders(&self) -> Option<mpsc::Receiver<(Order, Reply)>> {
         self.unclaimed.lock().take()
     }
 
@@ -142,16 +136,12 @@ impl SourceLink {
     /// that begins, it has no effect. Fails with 57P03 if too many wait, or the term ends.
     pub async fn order(&self, order: Order) -> Result<Vec<String>> {
         let interrupts = match &order {
-            Order::UndoJoin(_) | Order::RemoveSource(..) | Order::Drop => true,
-            Order::ReleaseAll(options, _) => !options.is_dry_run,
+            Order::Detach(_) => true,
+            Order::ReleaseAll(options) => !options.is_dry_run,
             _ => false,
         };
-        let queue = match order {
-            Order::RemoveMirror(..) => &self.removals,
-            _ => &self.orders,
-        };
         let (reply, answer) = oneshot::channel();
-        let sent = queue.try_send((order, reply));
+        let sent = self.orders.try_send((order, reply));
         sent.map_err(|_| Error::unavailable("the source accepts no more commands now"))?;
         if interrupts {
             self.interruption.notify_waiters();

@@ -49,10 +49,9 @@ pub(super) fn check(command: &Command, bytes: usize) -> Result<()> {
             3 * LIST_BYTES_MAX
         }
         Command::Chunk(_) => MAX_CHUNK_BYTES,
-        Command::Batch(_)
-        | Command::Schema(_)
-        | Command::SaveDefinitions { .. }
-        | Command::Permit { .. } => MAX_COMMAND_BYTES,
+        Command::Batch(_) | Command::Schema(_) | Command::SaveDefinitions { .. } => {
+            MAX_COMMAND_BYTES
+        }
         Command::Found { .. } | Command::Assign(_) | Command::Recover { .. } => LIST_BYTES_MAX,
         Command::Fence { .. }
         | Command::Abandon(_)
@@ -62,11 +61,8 @@ pub(super) fn check(command: &Command, bytes: usize) -> Result<()> {
         | Command::Adopt { .. }
         | Command::SetWeight { .. }
         | Command::Promote { .. }
-        | Command::Depart { .. }
         | Command::RemoveReplica { .. }
         | Command::SetEmbedded { .. }
-        | Command::Absence { .. }
-        | Command::EndPermit { .. }
         | Command::TruncateLog(_) => return check_record(bytes),
     };
     if bytes > limit {
@@ -111,7 +107,6 @@ pub fn check_bounds(command: &CatalogCommand) -> Result<()> {
         | C::SetOwner { .. }
         | C::Assign { .. }
         | C::Report { .. }
-        | C::Proxied(_)
         | C::ForgetMembers { .. } => check_list(bytes),
         C::DismissNode(_)
         | C::RemoveNode(_)
@@ -121,11 +116,7 @@ pub fn check_bounds(command: &CatalogCommand) -> Result<()> {
         | C::SetSystemCluster(_)
         | C::AlterUser { .. }
         | C::Joins(
-            JoinChange::AddToken(..)
-            | JoinChange::RevokeToken(_)
-            | JoinChange::UseConsent(..)
-            | JoinChange::Release(_)
-            | JoinChange::Rejoin(_),
+            JoinChange::AddToken(..) | JoinChange::RevokeToken(_) | JoinChange::UseConsent(..),
         )
         | C::Defaults(..)
         | C::DropUser { .. }

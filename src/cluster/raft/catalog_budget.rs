@@ -162,7 +162,9 @@ fn payers(catalog: &Catalog, command: &CatalogCommand) -> Option<Vec<UserId>> {
         | C::SetAccess { cluster, .. }
         | C::BindName { cluster, .. } => owner(cluster),
         // These replace a value of bounded size, or keep the nodes running.
-        C::Joins(_)
+        C::Joins(
+            JoinChange::SetUsers(_) | JoinChange::SetNetworks(_) | JoinChange::UseConsent(..),
+        )
         | C::AddNode { .. }
         | C::DismissNode(_)
         | C::RemoveNode(_)
@@ -186,7 +188,6 @@ fn payers(catalog: &Catalog, command: &CatalogCommand) -> Option<Vec<UserId>> {
         | C::Scale { .. }
         | C::SetDefaultVoters { .. }
         | C::Archive(_)
-        | C::Proxied(_)
         | C::BarChanges
         | C::Nothing => return None,
     })

@@ -14,7 +14,6 @@ use pyql_catalog::key_rotation::RotationStep;
 use pyql_catalog::placement::{
     GroupReport, Labels, MemberId, MemberRole, Placement, PlacementChange,
 };
-use pyql_catalog::proxied::ProxiedChange;
 use pyql_catalog::role::{Attributes, RoleChange, RoleOptions, Sharing};
 use pyql_catalog::scaling::ScalingDecision;
 use pyql_catalog::{Catalog, PeerAddress, ScramVerifier, TokenKey, UserKind};
@@ -349,8 +348,6 @@ pub enum CatalogCommand {
     RotateKey(RotationStep),
     /// Creates or revokes an API key.
     ApiKeys(ApiKeyChange),
-    /// Records how far a database of `pyql proxy` has come.
-    Proxied(ProxiedChange),
 }
 
 impl CatalogCommand {
@@ -363,8 +360,6 @@ impl CatalogCommand {
                 Format::SIMULATED
             }
             CatalogCommand::ApiKeys(ApiKeyChange::Add(_, key)) if !key.is_signed() => Format::V0_7,
-            CatalogCommand::Joins(JoinChange::Release(_) | JoinChange::Rejoin(_)) => Format::V0_7,
-            CatalogCommand::Proxied(_) => Format::V0_7,
             _ => Format::OLDEST,
         }
     }
@@ -396,7 +391,6 @@ impl CatalogCommand {
                 | C::BarMembers(_)
                 | C::ReportDamage { .. }
                 | C::ReplaceMember { .. }
-                | C::Proxied(_)
                 | C::Archive(ArchiveChange::Expect(_) | ArchiveChange::SetOtherCluster(Some(_)))
                 | C::BarChanges
                 | C::Nothing

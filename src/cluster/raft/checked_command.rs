@@ -109,7 +109,6 @@ fn privileges(command: &CatalogCommand, user: &User) -> Vec<Condition> {
         | C::Scale { .. }
         | C::SetDefaultVoters { .. }
         | C::Archive(_)
-        | C::Proxied(_)
         | C::BarChanges => Vec::new(),
     }
 }
@@ -174,7 +173,6 @@ fn values_read(command: &CatalogCommand, seen: &Catalog) -> Vec<Condition> {
         | C::PauseBalancer(_)
         | C::SetDefaultVoters { .. }
         | C::Archive(_)
-        | C::Proxied(_)
         | C::BarChanges
         | C::Nothing => Vec::new(),
         // These carry a version, which the state machine compares.

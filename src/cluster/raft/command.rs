@@ -6,9 +6,7 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::change::{SchemaChange, SchemaStep};
 use pyql_catalog::group::Format;
-use pyql_catalog::life::Departure;
 use pyql_catalog::original::SourceDefinitions;
-use pyql_catalog::permit::{Permit, Purpose};
 use pyql_catalog::placement::Assignment;
 use pyql_catalog::{ReplicaLocation, ReplicaState, SequenceValue, Settled, Soundness};
 use pyql_macros::Msgpack;
@@ -89,7 +87,7 @@ pub enum Command {
         /// The transaction to skip. If it is the last schema change, that change is reverted.
         transaction: TransactionId,
     },
-    /// The leader's [decision](pyql_catalog::life::Decision) about a replica.
+    /// A replica changes its state.
     Replica {
         /// Must be the data cluster of this log, or the command is refused.
         cluster: ClusterId,
@@ -105,7 +103,7 @@ pub enum Command {
         /// Tells operators why the replica is not in sync.
         reason: Option<String>,
         /// Replaces what is recorded.
-        #[serde(default, skip_serializing_if = "Soundness::is_omitted")]
+        #[serde(default, skip_serializing_if = "Soundness::is_unknown")]
         soundness: Soundness,
     },
     /// Adds an empty replica to a data cluster. If the endpoint already has one, updates its
@@ -147,15 +145,6 @@ pub enum Command {
         /// The command is refused with 42704 if there is no such replica.
         replica: ReplicaId,
     },
-    /// An external replica takes a step on its way out.
-    Depart {
-        /// Must be the data cluster of this log, or the command is refused.
-        cluster: ClusterId,
-        /// The command is refused with 42704 if there is no such replica.
-        replica: ReplicaId,
-        /// Repeating a step has no effect.
-        step: Departure,
-    },
     /// Removes a replica that is not the last in sync. Its tables stay.
     RemoveReplica {
         /// Must be the data cluster of this log, or the command is refused.
@@ -177,34 +166,9 @@ pub enum Command {
         /// Replaces all stored definitions.
         definitions: Arc<SourceDefinitions>,
     },
-    /// Records a permit until its operation is complete.
-    Permit {
-        /// Must be the data cluster of this log, or the command is refused.
-        cluster: ClusterId,
-        /// The command is refused with 55000 if the permit holds for no replica.
-        permit: Permit,
-    },
-    /// Ends the permit of an operation, if there is one.
-    EndPermit {
-        /// Must be the data cluster of this log, or the command is refused.
-        cluster: ClusterId,
-        /// The endpoint id of the permit's database.
-        endpoint: uuid::Uuid,
-        /// The operation that is complete, or has failed.
-        purpose: Purpose,
-    },
     /// Raises the truncation index. No replica needs this entry or earlier ones, so every node may
     /// delete them.
     TruncateLog(Index),
-    /// Begins or ends the [absence](pyql_catalog::ClusterState::absent) of an external replica.
-    Absence {
-        /// Must be the data cluster of this log, or the command is refused.
-        cluster: ClusterId,
-        /// The replica that does not answer, or answers again.
-        replica: ReplicaId,
-        /// The last index that it can have; `None` ends the absence.
-        last: Option<Index>,
-    },
 }
 
 impl Command {
@@ -213,10 +177,6 @@ impl Command {
     pub fn format(&self) -> Format {
         match self {
             Command::Catalog(change) => change.command.format(),
-            Command::Absence { .. } => Format::V0_7,
-            Command::Depart { .. } | Command::Permit { .. } | Command::EndPermit { .. } => {
-                Format::V0_7
-            }
             _ => Format::OLDEST,
         }
     }

@@ -150,12 +150,6 @@ impl ElectionState {
         }
     }
 
-    /// Whether the last proof that this member has confirmed since it was opened is another member's.
-    pub(super) fn has_followed(&self) -> bool {
-        let proof = self.promises.lock().proof;
-        proof.is_some_and(|proof| proof.boot != self.boot)
-    }
-
     pub(super) fn new_proof(&self) -> ProofId {
         let number = self.last_proof.fetch_add(1, Ordering::AcqRel) + 1;
         let boot = self.boot;

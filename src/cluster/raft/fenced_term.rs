@@ -33,15 +33,12 @@ impl Log {
     pub async fn begin_term(&self) -> Result<Log> {
         // The proofs that follow are this term's own.
         let supported = self.runtime.now() - self.election.since_any_support();
-        let has_followed = self.election.has_followed();
         self.confirm_election().await?;
         let node = self.node();
         let boot = self.node.boot();
         let previous = self.state().fencing_entry;
         let opened = self.propose(Command::Fence { node, boot }).await?;
         let mut log = self.under(opened.index, supported);
-        log.is_resumed =
-            !has_followed && previous.is_some_and(|entry| entry.index <= self.found_end);
         // This process has led before, and has added entries since it opened the log.
         if previous.is_some_and(|entry| (entry.node, entry.boot) == (node, boot)) {
             log.found_end = Index(opened.index.0.saturating_sub(1));

@@ -151,8 +151,6 @@ pub struct Log {
     raft: Raft<Group, StateMachine>,
     machine: StateMachine,
     found_end: Index,
-    /// See [`Log::is_resumed`].
-    is_resumed: bool,
     leadership: Receiver<Leadership>,
     election: Arc<ElectionState>,
     connectivity: Sender<Connectivity>,
@@ -283,12 +281,6 @@ impl Log {
     /// can have applied a later entry by then.
     pub fn found_end(&self) -> Index {
         self.found_end
-    }
-
-    /// Whether this term is the first that the node has seen since it opened the log. No leader then
-    /// vouches that the log is not an older copy.
-    pub fn is_resumed(&self) -> bool {
-        self.is_resumed
     }
 
     /// The index of the first entry that can be read.

@@ -64,7 +64,6 @@ impl Log {
             raft,
             machine,
             found_end,
-            is_resumed: false,
             leadership,
             election,
             connectivity: Default::default(),

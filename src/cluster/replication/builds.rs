@@ -45,15 +45,14 @@ struct DeclinedBuild(Arc<ReplicaHandle>);
 
 impl DeclinedBuild {
     fn new(handle: Arc<ReplicaHandle>) -> DeclinedBuild {
-        handle.update(|status| status.obstacles.decline_build());
+        handle.update(|status| status.declined_builds += 1);
         DeclinedBuild(handle)
     }
 }
 
 impl Drop for DeclinedBuild {
     fn drop(&mut self) {
-        self.0
-            .update(|status| status.obstacles.end_declined_build());
+        self.0.update(|status| status.declined_builds -= 1);
     }
 }
 

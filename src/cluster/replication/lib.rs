@@ -26,7 +26,6 @@ pub mod read_times;
 pub mod recurring;
 pub mod replica;
 pub mod replica_choice;
-pub mod restoring;
 mod retry;
 mod schema_job;
 pub mod schema_turn;

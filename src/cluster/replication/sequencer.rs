@@ -35,7 +35,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::group_commit::GroupCommitDelay;
 use super::pipeline::{Pipeline, Refusal};
-use super::restoring::Restores;
 use crate::replica::deciding_source::{has_several_sources, source_of};
 use crate::replica::overlap::OVERLAPPING_MAX;
 use crate::replica::{Decided, Replicas, lock_in_the_way};
@@ -78,8 +77,6 @@ pub struct Sequencer {
     replicas: Arc<Replicas>,
     /// The storage quota to which admitted transactions are charged.
     pub storage: Arc<Storage>,
-    /// The restores in place, during which clients cannot write.
-    pub restores: Arc<Restores>,
     pub(super) watchers: Watchers,
     ordering: Arc<tokio::sync::Mutex<()>>,
 }
@@ -96,7 +93,6 @@ impl Sequencer {
         let (sender, receiver) = mpsc::channel(QUEUE_MAX);
         let stop = tasks.token().clone();
         let storage = Arc::<Storage>::default();
-        let restores = Arc::<Restores>::default();
         let watchers = Watchers::default();
         let ordering = Arc::<tokio::sync::Mutex<()>>::default();
         let recent = RecentWrites::new(watchers.clone());
@@ -104,7 +100,6 @@ impl Sequencer {
             pipeline: Pipeline::new(replicas.clone(), allocator.clone(), recent),
             ordering: ordering.clone(),
             storage: storage.clone(),
-            restores: restores.clone(),
             log: replicas.log.clone(),
             replicas: replicas.clone(),
             allocator,
@@ -116,7 +111,6 @@ impl Sequencer {
             queue: sender,
             ordering,
             storage,
-            restores,
             watchers,
             replicas,
         }
@@ -229,7 +223,6 @@ struct SequencerTask {
     /// Held while entries are formed and in flight.
     ordering: Arc<tokio::sync::Mutex<()>>,
     storage: Arc<Storage>,
-    restores: Arc<Restores>,
     log: Arc<Log>,
     replicas: Arc<Replicas>,
     allocator: Arc<SequenceAllocator>,
@@ -248,7 +241,6 @@ impl SequencerTask {
         let runtime = self.replicas.runtime.clone();
         let ordering = self.ordering.clone();
         self.replicas.deciding_source.recall(&self.replicas).await;
-        Box::pin(self.replicas.await_first_answers()).await;
         loop {
             let has_waiting = !waiting.is_empty();
             tokio::select! {
@@ -558,8 +550,6 @@ impl SequencerTask {
         if let Some(user) = order.user {
             if !matches!(&order.content, CommitContent::Writes(writes) if writes.is_empty()) {
                 definition.schema.check_open()?;
-                let now = self.replicas.runtime.now();
-                self.restores.admit(now, order.finishes_prepared())?;
             }
             self.log
                 .node

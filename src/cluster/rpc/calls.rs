@@ -50,12 +50,10 @@ pub enum Service {
     Stable = 10,
     /// A proxy that leads asks another which database servers that one reaches.
     Reach = 11,
-    /// A session has the leader of a data cluster release its external replicas, and drop it.
-    Drop = 12,
 }
 
 impl Service {
-    const ALL: [Service; 12] = [
+    const ALL: [Service; 11] = [
         Service::Log,
         Service::Replica,
         Service::Catalog,
@@ -67,7 +65,6 @@ impl Service {
         Service::Clones,
         Service::Stable,
         Service::Reach,
-        Service::Drop,
     ];
 }
 

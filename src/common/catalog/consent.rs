@@ -21,18 +21,6 @@ pub const END_NATIVE_MODE: &str = "end-native-mode";
 /// The name of all objects, constraints and defaults that a released mirror lacks.
 pub const MISSING_OBJECTS: &str = "missing-objects";
 
-/// The name of the acknowledged writes that a released database lacks.
-pub const MISSING_WRITES: &str = "missing-writes";
-
-/// The kind of the primary keys that a released mirror loses.
-pub const PRIMARY_KEY: &str = "primary-key";
-
-/// The kind of the columns that a released database cannot have.
-pub const COLUMNS: &str = "columns";
-
-/// The kind of the tables that another program has dropped or replaced in a released mirror.
-pub const TABLE: &str = "table";
-
 /// The maximum number of names of one kind that an error recommends. Beyond that it names the kind.
 const NAMES_OF_KIND_MAX: usize = 10;
 
@@ -82,19 +70,6 @@ impl Consent {
     /// The consent that `--accept` gives.
     pub fn new(names: Vec<String>) -> Consent {
         Consent(names.into_iter().collect())
-    }
-
-    /// The consent that `--force` gives to a release without a node.
-    pub fn to_any_release() -> Consent {
-        let kinds = [
-            COLUMNS,
-            DIFFERENT_VIEWS,
-            MISSING_OBJECTS,
-            MISSING_WRITES,
-            PRIMARY_KEY,
-            TABLE,
-        ];
-        Consent(kinds.map(str::to_owned).into())
     }
 
     /// Adds the name of a finding, or a whole kind.

@@ -98,8 +98,6 @@ fn measure(catalog: &Catalog, mut charge: impl FnMut(Option<UserId>, usize)) {
         // Only admins add to these, at most once for each node, or each user and limit.
         removed: _,
         limits: _,
-        // The flags of the proxies, and their limit on created databases, bound this.
-        proxied: _,
         // These have a bounded size.
         archive: _,
         token_key: _,

@@ -43,23 +43,6 @@ impl Schema {
         Err(Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message).hint(hint))
     }
 
-    /// Fails with 55000 if a statement would use an outdated definition of an object, because its source
-    /// has a direct change that pyql cannot import.
-    pub fn check_imported(&self, oid: u32, only_reads: bool) -> Result<()> {
-        let serving = self
-            .sources()
-            .filter(|source| source.phase == Phase::Serving);
-        let mut found = serving.filter_map(|source| source.carried.unimported.get(&oid));
-        let Some(change) = found.find(|change| !(only_reads && change.is_readable)) else {
-            return Ok(());
-        };
-        let error = Error::new(
-            SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-            change.reason.clone(),
-        );
-        Err(error.hint("Undo that change in the source, or make it in a way that pyql supports."))
-    }
-
     /// Whether the oid belongs to the hidden table with the position in the source's change stream.
     pub fn is_progress_table(&self, oid: u32) -> bool {
         let table = self

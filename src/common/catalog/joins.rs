@@ -6,11 +6,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_macros::Msgpack;
-use pyql_types::id::{ClusterId, UserId};
+use pyql_types::id::UserId;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
-
-use super::life::ReleasedDatabase;
 
 /// The maximum number of join tokens of one user that have not expired.
 const TOKENS_MAX: usize = 100;
@@ -19,9 +17,6 @@ const TOKENS_MAX: usize = 100;
 /// pods of one deployment share. The oldest are forgotten.
 const CONSENTS_MAX: usize = 1024;
 const EQUAL_CONSENTS_MAX: usize = 32;
-
-/// The maximum number of [`ReleasedDatabase`]s of one owner. The oldest are forgotten.
-const RELEASES_MAX: usize = 1024;
 
 /// The maximum number of networks in the rules.
 const NETWORKS_MAX: usize = 256;
@@ -45,9 +40,6 @@ pub struct Joins {
     /// The flags with which databases have joined, the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub consents: Vec<UsedConsent>,
-    /// The databases that were released and have not joined again, the oldest first.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub released: Vec<ReleasedDatabase>,
 }
 
 /// Records that the flags of an agent have made its database a replica.
@@ -93,10 +85,6 @@ pub enum JoinChange {
     RevokeToken(Uuid),
     /// Adds a consent. It replaces those with the same flags that have its endpoint or this code.
     UseConsent(UsedConsent, Option<u32>),
-    /// Records a release, unless that of the same replica is recorded.
-    Release(ReleasedDatabase),
-    /// Forgets the release of the database that had this endpoint id.
-    Rejoin(Uuid),
 }
 
 /// An IP network: the addresses whose first `prefix` bits are those of `address`.
@@ -131,36 +119,8 @@ impl Joins {
             }
             JoinChange::RevokeToken(id) => drop(self.tokens.remove(id)),
             JoinChange::UseConsent(new, replaced) => self.use_consent(*new, *replaced),
-            JoinChange::Release(new) => self.release(new),
-            JoinChange::Rejoin(endpoint) => self.released.retain(|old| old.endpoint != *endpoint),
         }
         Ok(())
-    }
-
-    fn release(&mut self, new: &ReleasedDatabase) {
-        let is_same = |old: &ReleasedDatabase| old.endpoint == new.endpoint;
-        if self.releases_from(new.cluster).any(is_same) {
-            return;
-        }
-        let counts = |old: &ReleasedDatabase| old.owner == new.owner;
-        if self.released.iter().filter(|old| counts(old)).count() >= RELEASES_MAX
-            && let Some(oldest) = self.released.iter().position(counts)
-        {
-            self.released.remove(oldest);
-        }
-        self.released.push(new.clone());
-    }
-
-    /// The last release of the database that had this endpoint id.
-    pub fn release_of(&self, endpoint: Uuid) -> Option<&ReleasedDatabase> {
-        self.released.iter().rfind(|old| old.endpoint == endpoint)
-    }
-
-    /// The databases that were released from a data cluster, which may have been dropped since.
-    pub fn releases_from(&self, cluster: ClusterId) -> impl Iterator<Item = &ReleasedDatabase> {
-        self.released
-            .iter()
-            .filter(move |old| old.cluster == cluster)
     }
 
     fn use_consent(&mut self, new: UsedConsent, replaced: Option<u32>) {

@@ -26,13 +26,12 @@ impl Catalog {
     /// pyql never changes the roles of a server. Every way of leaving reports these.
     ///
     /// `source` is set if the database is a source, which has what was imported from it.
-    /// `mirrored` has the roles whose privileges a mirror has got. `has_password` tells whether the database is known to have a user's password.
+    /// `has_password` tells whether the database is known to have a user's password.
     pub fn only_in_pyql(
         &self,
         cluster: ClusterId,
         schema: &Schema,
         source: Option<&Source>,
-        mirrored: &BTreeSet<UserId>,
         has_password: impl Fn(&User) -> bool,
     ) -> Vec<String> {
         let Some(entry) = self.cluster(cluster) else {
@@ -41,11 +40,9 @@ impl Catalog {
         let mut notes = Vec::new();
         for user in self.roles_of(entry, schema) {
             let name = &user.name;
-            let is_imported = mirrored.contains(&user.id)
-                || source.is_some_and(|source| {
-                    source.carried.roles.contains_key(&user.id)
-                        || source.role_name(user.id).is_some()
-                });
+            let is_imported = source.is_some_and(|source| {
+                source.carried.roles.contains_key(&user.id) || source.role_name(user.id).is_some()
+            });
             let has_own_password = user.verifier.is_some() && !has_password(user);
             if !is_imported && user.id != entry.owner {
                 let password = if has_own_password {
@@ -77,9 +74,6 @@ impl Catalog {
                 || !privileges.columns.is_empty()
         });
         let general = match source.map(|source| &source.carried) {
-            None if !mirrored.is_empty() => {
-                "role memberships, privileges on the database itself and settings are not carried: repeat them in the database"
-            }
             None if has_grants => {
                 "roles, owners and grants are left out: pg_dump --schema-only shows them"
             }

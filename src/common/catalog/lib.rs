@@ -33,7 +33,6 @@ pub mod inlined;
 pub mod joins;
 pub mod key_rotation;
 pub mod leaving;
-pub mod life;
 pub mod named;
 mod namespace;
 mod naming;
@@ -43,11 +42,9 @@ pub mod operator;
 pub mod original;
 mod orphans;
 pub mod partition;
-pub mod permit;
 pub mod placement;
 pub mod privilege;
 pub mod properties;
-pub mod proxied;
 mod replica;
 pub mod role;
 pub mod role_graph;
@@ -80,9 +77,10 @@ use pyql_types::id::{
 use serde::{Deserialize, Serialize};
 
 use group::{Format, Version};
-pub use life::{ReplicaState, Soundness};
 use placement::{Assignment, GroupRecord, Labels, Placement, Tombstone};
-pub use replica::{Agent, DatabasePlace, EngineKind, Replica, ReplicaLocation};
+pub use replica::{
+    Agent, DatabasePlace, EngineKind, Replica, ReplicaLocation, ReplicaState, Soundness,
+};
 use schema::Schema;
 use shared_map::SharedMap;
 
@@ -145,9 +143,6 @@ pub struct Catalog {
     /// The API keys that are not revoked, by id.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub api_keys: Arc<BTreeMap<uuid::Uuid, Arc<api_key::ApiKey>>>,
-    /// The databases of `pyql proxy`, by the names of their sources.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub proxied: Arc<BTreeMap<String, Arc<proxied::Progress>>>,
 }
 
 /// Binds the unqualified name of a data cluster to one owner's, for a set of users.
@@ -366,13 +361,6 @@ pub struct ClusterState {
     /// The definitions of a source that several proxies share.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_definitions: Option<Arc<original::SourceDefinitions>>,
-    /// The external replicas that do not answer, each with the last index that a leader of this log
-    /// can have sent to it. One that returns with a later index has got that from another log.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub absent: BTreeMap<ReplicaId, Index>,
-    /// The permits of the operations that are not complete.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub permits: Vec<permit::Permit>,
 }
 
 /// The state before a schema change, from which it can be reverted.
@@ -574,8 +562,6 @@ impl ClusterState {
             epoch: None,
             promoted: None,
             source_definitions: None,
-            absent: BTreeMap::new(),
-            permits: Vec::new(),
         }
     }
 
@@ -593,19 +579,6 @@ impl ClusterState {
     /// Whether a replica is on a node to which the data cluster is no longer assigned.
     pub fn is_retiring(&self, location: &ReplicaLocation) -> bool {
         matches!(location, ReplicaLocation::Embedded(node) if self.assignment.on(*node).is_none())
-    }
-
-    /// What the transitions of a replica depend on.
-    pub fn surroundings(&self, replica: &Replica) -> life::Surroundings {
-        let home = match &replica.location {
-            ReplicaLocation::Remote(_) => life::Home::External,
-            location if self.is_retiring(location) => life::Home::RetiringNode,
-            ReplicaLocation::Embedded(_) => life::Home::Node,
-        };
-        life::Surroundings {
-            home,
-            has_other_in_sync: self.in_sync().any(|other| other.id != replica.id),
-        }
     }
 
     /// The replicas in the state [`ReplicaState::InSync`].

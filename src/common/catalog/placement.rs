@@ -11,8 +11,7 @@ use pyql_macros::Msgpack;
 use pyql_types::id::{ClusterId, Index, NodeId, ReplicaId, UserId};
 use serde::{Deserialize, Serialize};
 
-use super::life::ReplicaState;
-use super::replica::{Replica, ReplicaLocation};
+use super::replica::{Replica, ReplicaLocation, ReplicaState};
 use super::scaling::ScalingDecision;
 use super::{Catalog, Cluster, Node};
 

@@ -45,8 +45,7 @@ pub struct Properties {
     /// Whether a column has got NOT NULL from a table after INHERITS, and has not declared it itself.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub inherits_not_null: bool,
-    /// The `subtype_diff` of a range type: the unique name of a built-in function, the
-    /// [stored name](crate::routine::stored_name) of a routine, or the name of a function that only a server has.
+    /// The unique name of the built-in function that is the `subtype_diff` of a range type.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub subtype_diff: Option<String>,
 }

@@ -2,14 +2,10 @@
 
 use pyql_macros::Msgpack;
 use pyql_types::id::{Incarnation, Index, NodeId, ReplicaId};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-use super::life::{Life, ReplicaState, Soundness};
+use serde::{Deserialize, Serialize};
 
 /// One full copy of the tables of a data cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Msgpack)]
-// The derived code becomes two functions, which the implementations below call.
-#[serde(remote = "Self")]
 pub struct Replica {
     /// The id, which the data cluster never reuses.
     pub id: ReplicaId,
@@ -35,65 +31,43 @@ pub struct Replica {
     #[serde(default = "Replica::default_weight")]
     pub weight: u32,
     /// What is known about the rows of a replica; see [`Replica::is_sound`].
-    #[serde(default, skip_serializing_if = "Soundness::is_omitted")]
+    #[serde(default, skip_serializing_if = "Soundness::is_unknown")]
     pub soundness: Soundness,
 }
 
-impl Serialize for Replica {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        Replica::serialize(self, serializer)
-    }
-}
-
-impl<'de> Deserialize<'de> for Replica {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Replica, D::Error> {
-        let mut replica = Replica::deserialize(deserializer)?;
-        let reason = replica.reason.as_deref();
-        replica.soundness = replica.soundness.decoded(replica.state, reason);
-        Ok(replica)
-    }
+/// What the log records about a replica's rows, so that a later leader knows it too.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Msgpack)]
+pub enum Soundness {
+    /// Unless the replica is in sync, its rows must be compared before it serves.
+    #[default]
+    Unknown,
+    /// The replica was in sync. Since then it has not diverged, and has only replayed the log.
+    Sound,
+    /// The replica has entries after this index that the log has lost, because the nodes were
+    /// started from older copies of their directories.
+    Ahead(Index),
 }
 
 impl Soundness {
-    /// Whether entries and snapshots leave the field out. They have [`Soundness::Uncompared`] as the
-    /// reason [`Replica::UNCOMPARED`], which 0.6.0 understands too.
-    pub fn is_omitted(&self) -> bool {
-        matches!(self, Soundness::Unknown | Soundness::Uncompared)
-    }
-
-    /// The soundness that the fields of an entry or a snapshot stand for.
-    pub fn decoded(self, state: ReplicaState, reason: Option<&str>) -> Soundness {
-        if !self.is_omitted() {
-            self
-        } else if state == ReplicaState::InSync && reason == Some(Replica::UNCOMPARED) {
-            Soundness::Uncompared
-        } else {
-            Soundness::Unknown
-        }
+    /// Whether this is the default, which is not encoded.
+    pub fn is_unknown(&self) -> bool {
+        *self == Soundness::Unknown
     }
 }
 
 impl Replica {
-    /// The reason that is shown and stored for [`Soundness::Uncompared`].
+    /// The reason of a copy that is in sync before its rows are compared. Logs store this text.
     pub const UNCOMPARED: &str = "its rows are being compared in the background";
 
-    /// The state from which [`Life::after`] makes all transitions.
-    pub fn life(&self) -> Life {
-        Life {
-            state: self.state,
-            soundness: self.soundness,
-        }
-    }
-
-    /// See [`Soundness::Uncompared`].
+    /// Whether the replica may only repeat the damage of its source, and so has no vote.
     pub fn is_uncompared(&self) -> bool {
-        self.soundness == Soundness::Uncompared
+        self.reason.as_deref() == Some(Replica::UNCOMPARED)
     }
 
     /// Whether the replica may serve without a comparison, once it has replayed the log.
     pub fn is_sound(&self) -> bool {
         match self.soundness {
-            Soundness::Unknown | Soundness::Uncompared => self.state == ReplicaState::InSync,
+            Soundness::Unknown => self.state == ReplicaState::InSync,
             Soundness::Sound => true,
             Soundness::Ahead(_) => false,
         }
@@ -241,5 +215,45 @@ impl ReplicaLocation {
     /// Whether the replica is in a database of a user.
     pub fn is_remote(&self) -> bool {
         matches!(self, ReplicaLocation::Remote(_))
+    }
+}
+
+/// The stages in the life of a replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Msgpack)]
+pub enum ReplicaState {
+    /// Registered, but holds no rows yet.
+    New,
+    /// Receives a snapshot of another replica.
+    Copying,
+    /// Applies the log entries that it lacks.
+    CatchingUp,
+    /// Up to date: takes part in every write and may answer reads.
+    InSync,
+    /// Failed or removed. Its repair starts when it answers again.
+    OutOfSync,
+    /// Out of sync until an operator admits it again: it has diverged three times within an hour,
+    /// or it is a source that only a repair of its rows could bring back.
+    Quarantined,
+    /// The data cluster's source, while it is the side that accepts writes. It gets no entries.
+    Followed,
+}
+
+impl ReplicaState {
+    /// Whether the replica is neither in sync nor a followed source.
+    pub fn needs_repair(self) -> bool {
+        !matches!(self, ReplicaState::InSync | ReplicaState::Followed)
+    }
+
+    /// The name in `pyql.replicas`, such as `in_sync`.
+    pub fn name(self) -> &'static str {
+        match self {
+            ReplicaState::New => "new",
+            ReplicaState::Copying => "copying",
+            ReplicaState::CatchingUp => "catching_up",
+            ReplicaState::InSync => "in_sync",
+            ReplicaState::OutOfSync => "out_of_sync",
+            ReplicaState::Quarantined => "quarantined",
+            ReplicaState::Followed => "followed",
+        }
     }
 }

@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 
 use super::adoption::Share;
 use super::consent::{Consent, DIFFERENT_VIEWS, SOURCE_RULES};
-pub use super::life::Phase;
 use super::role::PREDEFINED;
 use super::schema::Schema;
 
@@ -84,32 +83,10 @@ pub struct Carried {
     /// The generated columns that pyql cannot compute, by table.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub omitted_columns: BTreeMap<TableId, Vec<OmittedColumn>>,
-    /// Set by a cutback to a MySQL or SQLite source that had all schema changes.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub own_types: Option<OwnTypes>,
     /// Set by a proxy. Without it, the ids of roles are derived from this data cluster and its source.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub role_origin: Option<RoleOrigin>,
-    /// The number of log entries that have followed direct changes; `None` before the first.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub followed: Option<u64>,
-    /// The objects that cannot be used, by oid.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub unimported: BTreeMap<u32, Unimported>,
 }
-
-/// A direct change of a source that pyql cannot import, and that keeps an object from being used.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Msgpack)]
-pub struct Unimported {
-    /// What was changed, and why it cannot be imported.
-    pub reason: String,
-    /// Whether only writes would differ from the source's.
-    pub is_readable: bool,
-}
-
-/// The columns whose type the source cannot declare, such as `uuid`, by the names of table and column.
-/// Each has the type that an import would give it. It keeps its own type while that stays the same.
-pub type OwnTypes = BTreeMap<String, BTreeMap<String, String>>;
 
 /// What the ids of a server's roles are derived from. Data clusters with the same origin share their roles.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Msgpack)]
@@ -135,6 +112,25 @@ impl Carried {
     fn is_empty(&self) -> bool {
         *self == Carried::default()
     }
+}
+
+/// Which side accepts writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Msgpack)]
+pub enum Phase {
+    /// Definitions and rows are being copied, and clients see none of them.
+    Importing,
+    /// The source accepts writes, and the data cluster receives them.
+    Following,
+    /// The source accepts writes that cannot be followed, so clients see no tables.
+    Standby,
+    /// The source's write fence may be closed. Neither side is sure to accept writes.
+    CuttingOver,
+    /// The data cluster accepts writes, and the source is a replica.
+    Serving,
+    /// The data cluster has stopped accepting writes, and the source's write fence is still closed.
+    CuttingBack,
+    /// The data cluster has left its tables to a former replica for good.
+    HandedOver,
 }
 
 /// The options of `pyql.cutover`.
@@ -194,6 +190,21 @@ pub struct VerifiedTable {
     pub differences: Vec<String>,
 }
 
+impl Phase {
+    /// The name that operators see, such as `cutting over`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Phase::Importing => "importing",
+            Phase::Following => "following",
+            Phase::Standby => "standby",
+            Phase::CuttingOver => "cutting over",
+            Phase::Serving => "serving",
+            Phase::CuttingBack => "cutting back",
+            Phase::HandedOver => "handed over",
+        }
+    }
+}
+
 impl Source {
     /// The name of the source's role that stands for a role of pyql.
     pub fn role_name(&self, role: UserId) -> Option<&str> {
@@ -205,12 +216,6 @@ impl Source {
     /// Whether clients see none of the data cluster's objects.
     pub fn hides_all(&self) -> bool {
         matches!(self.phase, Phase::Importing | Phase::Standby)
-    }
-
-    /// Whether the database has only joined for tables that have not arrived yet.
-    pub fn is_joining(&self) -> bool {
-        let arrival = self.share.arrival.as_ref();
-        arrival.is_some_and(|arrival| arrival.is_joining)
     }
 }
 

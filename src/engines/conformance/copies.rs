@@ -1,6 +1,5 @@
 //! Hashes, and copies in both directions.
 
-use pyql_db_server::saving::NoRowSaver;
 use pyql_db_server::snapshot::{IdleReader, ServerSnapshot};
 use pyql_engine::hash::TableChunk;
 use pyql_sqlite::hash;
@@ -128,10 +127,7 @@ pub async fn replicas_are_copied_in_both_directions<R: TestServer>() {
     let created = batch_of(Index(0), &[created]);
     writer.apply(&created, &mut |_| {}).await.unwrap();
     let mut reader = TransferSource::open(pair.embedded.path()).unwrap();
-    writer
-        .copy_in(&mut reader, None, &mut NoRowSaver)
-        .await
-        .unwrap();
+    writer.copy_in(&mut reader).await.unwrap();
     drop(reader);
     (pair.writer, pair.config) = (writer, other);
     assert_eq!(pair.writer.log_position(), pair.embedded.log_position());

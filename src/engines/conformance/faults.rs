@@ -1,6 +1,5 @@
 //! Repeated deliveries, and durability.
 
-use pyql_db_server::saving::NoRowSaver;
 use pyql_engine::StorageError;
 use pyql_engine::release::ReleaseMode;
 use pyql_sqlite::transfer::TransferSource;
@@ -104,6 +103,6 @@ pub async fn later_terms_fence_off_earlier_terms<R: TestServer>() {
     let released = returned.release(&values, ReleaseMode::Final).await;
     assert!(released.is_err_and(|error| error.to_string().contains("later leader")));
     let mut copy = TransferSource::open(pair.embedded.path()).unwrap();
-    let copied = returned.copy_in(&mut copy, None, &mut NoRowSaver).await;
+    let copied = returned.copy_in(&mut copy).await;
     assert!(copied.is_err_and(|error| error.to_string().contains("later leader")));
 }

@@ -8,7 +8,6 @@ use futures::future::BoxFuture;
 use futures::stream::{BoxStream, try_unfold};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::{EngineKind, SequenceValues};
 use pyql_engine::StorageError;
@@ -25,7 +24,6 @@ use pyql_types::{Row, Value};
 
 use super::index_builder::IndexBuilder;
 use super::query::Pushdown;
-use super::saving::RowSaver;
 
 /// The result of a call to a database server.
 pub type Result<T> = std::result::Result<T, StorageError>;
@@ -397,16 +395,8 @@ pub trait WriteConnection: Send {
     async fn commit(&mut self, commit: Commit<'_>) -> Result<Option<PendingCommit>>;
 
     /// Replaces the tables of the schema `old`, if that is known, and the position by those
-    /// of a copy. After a failure the database is as it was, or has no position. Without a permit, it
-    /// touches only what pyql has created, or what the database's own record permits. A source first gives
-    /// the rows that it loses to the `saver`.
-    async fn replace(
-        &mut self,
-        old: Option<&Schema>,
-        source: &mut dyn CopyReader,
-        permit: Option<&Permit>,
-        saver: &mut dyn RowSaver,
-    ) -> Result<()>;
+    /// of a copy. After a failure the database is as it was, or has no position.
+    async fn replace(&mut self, old: Option<&Schema>, source: &mut dyn CopyReader) -> Result<()>;
 
     /// Reads the positions of sequences that the commits have stored.
     async fn load_sequences(&mut self) -> Result<SequenceValues>;

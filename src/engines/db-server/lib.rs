@@ -18,7 +18,6 @@ pub mod password_file;
 pub mod pool;
 pub mod pooler;
 pub mod query;
-pub mod saving;
 pub mod snapshot;
 pub mod term;
 pub mod tls;

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::index_method::Parameters;
 use pyql_catalog::schema::{Index as TableIndex, Table};
 use pyql_macros::Msgpack;
 use pyql_types::Value;
@@ -53,10 +52,6 @@ pub struct PlannedChange {
     pub change: SchemaChange,
     /// The table after it.
     pub changed_table: Arc<Table>,
-    /// The storage parameters of a new index. A replica that ignores them builds an index that its
-    /// writer looks for under the same definition.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub parameters: Parameters,
 }
 
 impl PlannedChange {

@@ -28,7 +28,6 @@ pub mod position;
 pub mod recent;
 pub mod release;
 pub mod sequences;
-pub mod server_catalog;
 pub mod source;
 pub mod transfer;
 pub mod unique;

@@ -1,17 +1,14 @@
 //! What all engines share when they turn a mirror into an ordinary database.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use pyql_catalog::consent::{Finding, MISSING_OBJECTS, PRIMARY_KEY, TABLE};
+use pyql_catalog::consent::{Finding, MISSING_OBJECTS};
 use pyql_catalog::schema::{Check, Schema, Table};
 use pyql_catalog::source_limits::is_imported_limit;
 use pyql_macros::Msgpack;
-use pyql_types::id::{TableId, UserId};
+use pyql_types::id::TableId;
 use pyql_types::{Row, Value};
 use serde::{Deserialize, Serialize};
-
-use crate::server_catalog::ServerCatalog;
 
 /// The maximum number of findings, and of notes, that a release lists one by one.
 const LISTED_MAX: usize = 1000;
@@ -32,12 +29,6 @@ pub struct Losses {
     pub findings: Vec<Finding>,
     /// The other differences, such as a changed type, or a missing index that enforces nothing.
     pub notes: Vec<String>,
-    /// The roles whose privileges a PostgreSQL mirror has got.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub roles: BTreeSet<UserId>,
-    /// The objects of a PostgreSQL mirror after its release, unless they come from several sources.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub catalog: Option<ServerCatalog>,
 }
 
 impl Losses {
@@ -90,15 +81,6 @@ impl Losses {
         for text in other.notes {
             self.note(text);
         }
-        self.roles.extend(other.roles);
-        self.catalog = other.catalog.or(self.catalog.take());
-    }
-
-    /// Adds what the released mirror lacks of its source, by the catalogs of their servers.
-    pub fn compare_with_source(&mut self, source: &ServerCatalog) {
-        if let Some(mirror) = self.catalog.take() {
-            self.extend(mirror.lacks(source, "the source has"));
-        }
     }
 
     /// Records the tables that [`releasable`](crate::ownership::releasable) has left out.
@@ -109,7 +91,7 @@ impl Losses {
                 let text = format!(
                     "table {name} and its rows are missing, because another program has dropped or replaced it"
                 );
-                self.add(TABLE, &name, text);
+                self.add("table", &name, text);
             }
         }
     }
@@ -131,7 +113,7 @@ impl Losses {
             };
             if table.primary_key().is_some() && parent.primary_key().is_none() {
                 let text = format!("the primary key of partition {name} is left out");
-                self.add(PRIMARY_KEY, &name, text);
+                self.add("primary-key", &name, text);
             }
             for index in table.indexes.iter().filter(|index| is_own(index.id)) {
                 if (index.unique || index.is_exclusion()) && !index.options.primary {

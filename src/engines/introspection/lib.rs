@@ -15,7 +15,6 @@ mod ddl;
 pub mod definitions;
 mod form;
 pub mod outline;
-pub mod parts;
 pub mod tokens;
 pub mod translate;
 

@@ -9,14 +9,12 @@ use parking_lot::Mutex;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::Result;
 use pyql_engine::hash::key_of;
-use pyql_engine::ownership::ObjectName;
 use pyql_engine::transfer::CopyReader;
 use pyql_types::id::Index;
 use pyql_types::name::joined;
 
-use super::errors::error_number;
 use super::layout::Layout;
-use super::names::{OWN, backquoted, table_name};
+use super::names::table_name;
 use super::position::{self, SchemaRow};
 use super::rows::Inserts;
 use super::session::Session;
@@ -26,9 +24,6 @@ use super::{entries, ownership, write_fence};
 /// The number of pages of a table after which a second connection helps to insert them.
 const PAGES_ALONE: u64 = 8;
 
-/// The words with which SHOW CREATE TABLE begins the line of an index.
-const INDEX_KINDS: [&str; 4] = ["KEY ", "UNIQUE KEY ", "FULLTEXT KEY ", "SPATIAL KEY "];
-
 pub(super) async fn replace(
     session: &mut Session,
     old: Option<&Schema>,
@@ -37,7 +32,6 @@ pub(super) async fn replace(
     let schema = Arc::clone(source.schema());
 
     // A name that belongs to another program must fail the copy before any rows are loaded.
-    let old_schema = old;
     let old = old.map(ownership::table_names).unwrap_or_default();
     let new = ownership::table_names(&schema);
     ownership::inventory(session, &new)
@@ -52,11 +46,7 @@ pub(super) async fn replace(
     };
     let mut loaded = Vec::new();
     for table in schema.tables.values() {
-        let spare = load(session, table, source).await?;
-        if let Some(earlier) = old_schema.and_then(|old| predecessor(old, table)) {
-            copy_own_indexes(session, earlier, &spare).await?;
-        }
-        loaded.push(spare);
+        loaded.push(load(session, table, source).await?);
     }
 
     // pyql's own tables are not exchanged. They change in the transaction that commits the switch.
@@ -144,55 +134,6 @@ async fn load(
     session.send().await?;
     write_fence::watch(session, &layout.name, table.id.0).await?;
     Ok(Layout { indexes, ..layout })
-}
-
-/// The table that a table of the copy replaces. A restore may have given it another id.
-fn predecessor<'s>(old: &'s Schema, table: &Table) -> Option<&'s Arc<Table>> {
-    let same = old.table(table.id);
-    same.or_else(|| old.table_named(table.namespace, &table.name))
-}
-
-/// Gives a spare table the indexes that the database's owner has added directly to the table that it
-/// replaces. An index that refuses the rows, or has lost a column, must not keep the replica out of sync.
-async fn copy_own_indexes(session: &mut Session, old: &Arc<Table>, spare: &Layout) -> Result<()> {
-    let layout = Layout::of(old);
-    let name = table_name(old);
-    let object = [ObjectName::flat(&name)];
-    if !ownership::inventory(session, &object)
-        .await?
-        .owns(&object[0])
-    {
-        return Ok(());
-    }
-    let shown = session.shown("TABLE", &name).await?;
-    let definition = shown.first().map(|row| row.string(1)).unwrap_or_default();
-    for clause in definition.lines() {
-        let clause = clause.trim().trim_end_matches(',');
-        let Some(named) = INDEX_KINDS
-            .iter()
-            .find_map(|kind| clause.strip_prefix(kind))
-        else {
-            continue;
-        };
-        let mut known = layout.indexes.iter().map(|index| backquoted(&index.name));
-        if named.starts_with(&format!("`{OWN}")) || known.any(|name| named.starts_with(&name)) {
-            continue;
-        }
-        let add = format!("ALTER TABLE {} ADD {clause}", spare.name);
-        match session.run(&add).await {
-            Err(error) if error_number(&error).is_some() && !session.is_closed() => {
-                let error = error_number(&error);
-                tracing::warn!(
-                    table = name,
-                    clause,
-                    error,
-                    "the new table cannot have your index"
-                );
-            }
-            added => added?,
-        }
-    }
-    Ok(())
 }
 
 /// Inserts pages until there is none. Each statement commits, so a lost connection holds no lock.

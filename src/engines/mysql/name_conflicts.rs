@@ -9,7 +9,6 @@ use std::sync::Arc;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::{Result, unless_damaged};
-use pyql_engine::ownership::Displaced;
 use pyql_types::id::ClusterId;
 
 use super::config::Config;
@@ -44,13 +43,6 @@ pub async fn sizes(session: &mut Session, names: &[String]) -> Result<BTreeMap<S
     }
     sizes.retain(|name, _| names.contains(name));
     Ok(sizes)
-}
-
-/// The present and the new name of a table that is moved aside.
-pub(super) fn renaming(object: &Displaced, taken: &mut Vec<String>) -> (String, String) {
-    let name = &object.name().name;
-    tracing::info!(name, "moved out of the way of a replica's table");
-    (name.clone(), kept_name(name, taken))
 }
 
 /// The name for a table that is in the way for the first, second or a later time.

@@ -1,6 +1,5 @@
 //! Looks up names in a mirror or a source for the [ownership checks](pyql_engine::ownership).
 
-use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Result;
 use pyql_engine::ownership::{Conflict, Inventory, LABEL, Mark, ObjectName};
@@ -11,7 +10,7 @@ use super::column_types::Literal;
 use super::names::{OWN, is_table_name, table_name};
 use super::session::Session;
 
-/// The [`PERMIT_RECORD`](pyql_engine::ownership::PERMIT_RECORD) of a mirror.
+/// The table that exists if the database has joined with the option `replace`.
 pub(crate) const MAY_REPLACE: &str = "_pyql_may_replace";
 
 /// The server's error for a value that a variable cannot have.
@@ -53,9 +52,8 @@ pub(crate) async fn inventory(session: &mut Session, names: &[ObjectName]) -> Re
             inventory.marks.insert(name.clone(), mark);
         }
     }
-    let has_record =
+    inventory.may_replace =
         !inventory.marks.is_empty() && has_rows(session, &comment_query(MAY_REPLACE)).await?;
-    inventory.permit = Permit::from_record(has_record);
     Ok(inventory)
 }
 

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use pyql_catalog::consent::{MISSING_OBJECTS, PRIMARY_KEY};
+use pyql_catalog::consent::MISSING_OBJECTS;
 use pyql_catalog::generated::is_generated;
 use pyql_catalog::schema::{CommentTarget, ForeignKey, Schema};
 use pyql_catalog::source_limits::{is_imported_limit, without_limits};
@@ -292,7 +292,7 @@ impl Builder<'_> {
         self.accepted.add(table, primary);
         if table.table.primary_key().is_some() && (key.is_none() || is_surrogate) {
             let text = format!("the primary key of table {name} is left out: {reason}");
-            self.losses.add(PRIMARY_KEY, &name, text);
+            self.losses.add("primary-key", &name, text);
         }
         if is_surrogate {
             let text = format!(

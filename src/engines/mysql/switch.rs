@@ -11,7 +11,7 @@
 use std::collections::{HashMap, HashSet};
 
 use pyql_db_server::connection::Result;
-use pyql_engine::ownership::{Conflict, Displaced, Inventory, LABEL, ObjectName};
+use pyql_engine::ownership::{Inventory, LABEL, ObjectName};
 use pyql_types::name::{joined, quote};
 use serde::{Deserialize, Serialize};
 use tokio::sync::RwLockWriteGuard;
@@ -85,11 +85,6 @@ impl Move {
         for clause in &self.clauses {
             clauses.push(adopting(session, &self.from, clause).await?);
         }
-        if !self.from.starts_with(SPARE) {
-            let name = [ObjectName::flat(&self.from)];
-            let found = ownership::inventory(session, &name).await?;
-            found.check_table(&name[0])?;
-        }
         match session.run(&statement(&clauses)).await {
             // Dropped columns count towards the limits until the table is rebuilt.
             Err(error) if is_among(&error, &TOO_WIDE) => clauses.push("FORCE".to_owned()),
@@ -143,15 +138,13 @@ impl Switch {
         if !self.renamed().any(|table_move| {
             has(&table_move.to, &table_move.comment) && !has(&table_move.from, &table_move.comment)
         }) {
-            self.check_ownership(session).await?;
+            let found = self.check_ownership(session).await?;
             for moved in &self.moves {
                 if !has(&moved.from, &moved.comment) {
                     moved.alter(session).await?;
                 }
             }
-            // The owner may have replaced a table while another was altered.
-            let (found, in_the_way) = self.check_ownership(session).await?;
-            self.rename(session, &comments, &found, &in_the_way).await?;
+            self.rename(session, &comments, &found).await?;
         }
         SchemaRow::Switch.delete(session).await?;
         drop(exclusive);
@@ -160,8 +153,7 @@ impl Switch {
 
     /// Checks the names again, since a long copy or a crash may lie between the first check and the
     /// switch. After a conflict the switch stays pending, until the owner has renamed their table.
-    /// Returns what the names hold, and the tables that may be moved aside.
-    async fn check_ownership(&self, session: &mut Session) -> Result<(Inventory, Vec<Displaced>)> {
+    async fn check_ownership(&self, session: &mut Session) -> Result<Inventory> {
         let altered = self
             .moves
             .iter()
@@ -183,8 +175,8 @@ impl Switch {
         altered
             .iter()
             .try_for_each(|name| found.check_table(name))?;
-        let in_the_way = found.check_copy(&dropped, &needed)?;
-        Ok((found, in_the_way))
+        found.check_copy(&dropped, &needed)?;
+        Ok(found)
     }
 
     fn renamed(&self) -> impl Iterator<Item = &Move> {
@@ -222,7 +214,6 @@ impl Switch {
         session: &mut Session,
         existing: &HashMap<String, String>,
         found: &Inventory,
-        in_the_way: &[Displaced],
     ) -> Result<()> {
         // A table that is to be dropped first gets a spare name, so that one statement frees and
         // takes all names.
@@ -255,10 +246,8 @@ impl Switch {
         let mut last = Vec::new();
         for Move { from, to, .. } in self.renamed() {
             if identity(to).is_some_and(|identity| !leaving.contains(&identity)) {
-                let name = ObjectName::flat(to);
-                let object = in_the_way.iter().find(|object| *object.name() == name);
-                let object = object.ok_or(Conflict::Taken(name))?;
-                pairs.push(name_conflicts::renaming(object, &mut taken));
+                tracing::info!(name = to, "moved out of the way of a replica's table");
+                pairs.push((to.clone(), name_conflicts::kept_name(to, &mut taken)));
             }
             let mut from = from.clone();
             if wanted.contains(&folded(&from)) {

@@ -6,14 +6,12 @@ use std::time::Duration;
 
 use pyql_base::runtime::Runtime;
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::{EngineKind, SequenceValues};
 use pyql_db_server::connection::{
     Commit, LockWait, PendingCommit, Result, Schemas, TableSearch, WriteConnection,
 };
 use pyql_db_server::pages::batches;
-use pyql_db_server::saving::RowSaver;
 use pyql_engine::apply::DdlBatch;
 use pyql_engine::ownership::{Footprint, ReplicaKind};
 use pyql_engine::partial::{Search, TableChanges};
@@ -70,12 +68,6 @@ pub(super) struct MysqlWriter {
     can_fence: bool,
 }
 
-/// The literal with the name of the lock of the only session that may write to a mirror.
-pub(crate) fn mirror_lock(config: &Config) -> String {
-    let database = xxh3_64(config.database().as_bytes());
-    format!("'pyql writer {database:016x}'")
-}
-
 impl MysqlWriter {
     pub(super) async fn connect(
         config: &Config,
@@ -88,10 +80,10 @@ impl MysqlWriter {
             // If it is not idle, it may be altering a large table, which would begin again.
             session.end(earlier, Some(Duration::ZERO)).await?;
         }
+        let database = xxh3_64(config.database().as_bytes());
         let sql = format!(
-            "{SETTINGS}; {}; SELECT get_lock({}, 1)",
-            write_fence::AS_WRITER,
-            mirror_lock(config)
+            "{SETTINGS}; {}; SELECT get_lock('pyql writer {database:016x}', 1)",
+            write_fence::AS_WRITER
         );
         if session.value(&sql).await? != Some(1) {
             return Err(StorageError::other_writer());
@@ -379,13 +371,7 @@ impl WriteConnection for MysqlWriter {
         Ok(None)
     }
 
-    async fn replace(
-        &mut self,
-        old: Option<&Schema>,
-        source: &mut dyn CopyReader,
-        _: Option<&Permit>,
-        _: &mut dyn RowSaver,
-    ) -> Result<()> {
+    async fn replace(&mut self, old: Option<&Schema>, source: &mut dyn CopyReader) -> Result<()> {
         copy::replace(&mut self.session, old, source).await
     }
 

@@ -1,7 +1,6 @@
 //! The address of a database, and how its connections are protected.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU32;
 
 use pyql_base::error::Result;
 use pyql_catalog::server_objects::Approvals;
@@ -11,7 +10,6 @@ use pyql_types::id::Term;
 
 use crate::address::{Address, FormerLocation};
 use crate::source::layouts::KnownColumns;
-use crate::source::parts::KnownGroups;
 
 /// The address of a database, with user and password.
 #[derive(Clone)]
@@ -26,12 +24,9 @@ pub struct Config {
     pub trusts_functions: bool,
     /// What clients may run in the server.
     pub approvals: Arc<Approvals>,
-    /// The oid of a database that pyql has created; see [`Config::expect_created`].
-    pub(super) created: Option<Arc<AtomicU32>>,
     /// What all connections have read, and need not read again unless it changes.
     pub(super) large_entries: Arc<LargeEntries>,
     pub(super) columns: Arc<KnownColumns>,
-    pub(super) groups: Arc<KnownGroups>,
 }
 
 impl Config {
@@ -44,18 +39,9 @@ impl Config {
             term: None,
             trusts_functions: false,
             approvals: Arc::default(),
-            created: None,
             large_entries: Arc::default(),
             columns: Arc::default(),
-            groups: Arc::default(),
         })
-    }
-
-    /// Makes sessions refuse a database that has taken the name of the one with this
-    /// [identity](crate::databases::ServerDatabases::identity).
-    pub fn expect_created(&mut self, identity: &str) {
-        let oid = identity.rsplit(' ').next().and_then(|oid| oid.parse().ok());
-        self.created = oid.map(|oid| Arc::new(AtomicU32::new(oid)));
     }
 
     /// What 0.6.0 took a URL for; `None` unless both versions accept it.

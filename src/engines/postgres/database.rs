@@ -49,7 +49,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(STATEMENT_LIMIT.as_secs() + 5);
 
 const NO_ANSWER: &str = "the database does not answer";
 
-const FIND_IDENTITY: &str = "SELECT uuid FROM pyql.identity WHERE id OPERATOR(pg_catalog.=) 0";
+const FIND_IDENTITY: &str = "SELECT uuid FROM pyql.identity WHERE id = 0";
 
 const CREATE_IDENTITY: &str = "
 CREATE TABLE IF NOT EXISTS pyql.identity (
@@ -139,7 +139,7 @@ impl PostgresDatabase {
         let settings = format!(
             "{}; {}; SET statement_timeout = {limit}",
             settings::of_requests(),
-            search_path::of_applications(Until::SessionEnds)
+            search_path::usual(Until::SessionEnds)
         );
         connection.run(&settings).await.map_err(reported)?;
         let _ = connection.run(WATCH_CLIENT).await;
@@ -202,7 +202,7 @@ impl Database for PostgresDatabase {
             }
             // The requests of this session may be read-only by default.
             let create = format!(
-                "SET TRANSACTION READ WRITE; SET LOCAL search_path = pg_catalog; {}; {CREATE_IDENTITY}; \
+                "SET TRANSACTION READ WRITE; {}; {CREATE_IDENTITY}; \
                  INSERT INTO pyql.identity VALUES (0, '{new}') ON CONFLICT DO NOTHING",
                 search_path::create_schema()
             );

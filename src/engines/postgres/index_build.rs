@@ -7,8 +7,7 @@ use std::sync::Arc;
 
 use pyql_base::runtime::Runtime;
 use pyql_binder::constant_context;
-use pyql_catalog::properties::Properties;
-use pyql_catalog::schema::{CommentTarget, Index, IndexKey, Schema, Table};
+use pyql_catalog::schema::{Index, IndexKey, Schema, Table};
 use pyql_db_server::connection::{Result, SMALL_BYTES};
 use pyql_db_server::index_builder::{IndexBuilder, PROVISIONAL_PREFIX, ProvisionalIndex};
 use pyql_engine::index_build::PlannedChange;
@@ -16,14 +15,14 @@ use pyql_expression::function::definitions;
 use pyql_expression::function::string::quote_literal;
 use pyql_macros::boxed_async;
 use pyql_source::shard::Shard;
-use pyql_types::id::{ColumnId, ObjectId};
+use pyql_types::id::ColumnId;
 use pyql_types::name::quote;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::errors::RowFields;
 use super::session::Session;
 use super::values::Parameter;
-use super::{Config, ownership, stored, trust};
+use super::{Config, ownership, stored};
 use crate::search_path::{self, Until};
 
 /// The time for which a build waits for an older transaction. No reader or writer queues behind it.
@@ -75,27 +74,6 @@ pub(crate) fn adopting(table: &Table, name: &str, create: &str, otherwise: &str)
         quote_literal(otherwise)
     );
     format!("DO {}", quote_literal(&block))
-}
-
-/// Gives a new index the storage parameters that a later change of its transaction sets. Some of them,
-/// such as the `lists` of a vector index, count only while the index is built.
-pub(crate) fn with_parameters(
-    schema: &Arc<Schema>,
-    index: ObjectId,
-    parameters: &[(String, String)],
-) -> Arc<Schema> {
-    let mut completed = schema.clone();
-    if !parameters.is_empty() {
-        let properties = Properties {
-            parameters: parameters.to_vec(),
-            ..Properties::default()
-        };
-        let on = CommentTarget::Relation(index);
-        Arc::make_mut(&mut completed)
-            .properties
-            .insert(on, properties);
-    }
-    completed
 }
 
 /// Whether a constraint can take over an index that was built before it.
@@ -188,7 +166,6 @@ impl ConcurrentBuilder {
             return None;
         }
         let after = Arc::new(schema.apply(std::slice::from_ref(&planned.change)).ok()?);
-        let after = with_parameters(&after, index.id, &planned.parameters);
         definitions::index(&constant_context(&after), index.id)
     }
 }
@@ -228,9 +205,7 @@ impl IndexBuilder for ConcurrentBuilder {
     }
 
     async fn build(&self, index: &ProvisionalIndex, runtime: &Runtime) -> Result<()> {
-        let mut session = self.connect(runtime).await?;
-        session.run(&trust::proof_of_text(&index.statement)).await?;
-        session.run(&index.statement).await
+        self.connect(runtime).await?.run(&index.statement).await
     }
 
     async fn drop_except(&self, names: &[String], runtime: &Runtime) -> Result<()> {

@@ -51,7 +51,6 @@ mod testing;
 #[cfg(test)]
 mod tests;
 mod translate;
-mod trust;
 mod values;
 
 use std::sync::Arc;

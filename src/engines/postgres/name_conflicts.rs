@@ -10,7 +10,7 @@ use std::sync::Arc;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::schema::Schema;
 use pyql_engine::StorageError;
-use pyql_engine::ownership::Displaced;
+use pyql_engine::ownership::ObjectName;
 use pyql_types::id::ClusterId;
 use pyql_types::name::quote;
 
@@ -28,22 +28,22 @@ pub const KEPT_SCHEMA: &str = "pyql_kept";
 /// place inherits its privileges.
 pub(super) async fn move_aside(
     session: &mut Session,
-    objects: &[Displaced],
+    names: &[ObjectName],
 ) -> Result<(), StorageError> {
-    for object in objects {
-        privileges::save(session, &object.name().schema, &object.name().name);
-        make_room(session, object).await?;
+    for object in names {
+        privileges::save(session, &object.schema, &object.name);
+        make_room(session, &object.schema, &object.name).await?;
     }
     Ok(())
 }
 
-/// Moves or renames an object, if it still exists.
+/// Moves or renames the object with this name, if there is one. The caller must have checked
+/// who owns it.
 pub(super) async fn make_room(
     session: &mut Session,
-    object: &Displaced,
+    schema: &str,
+    name: &str,
 ) -> Result<(), StorageError> {
-    let schema: &str = &object.name().schema;
-    let name: &str = &object.name().name;
     // Each table has a type of its name, so other types are in the way, too.
     let sql = "WITH named AS ( \
                SELECT relkind::text AS kind, oid, relnamespace AS schema FROM pg_class \

@@ -1,11 +1,13 @@
 //! Looks up names in a mirror or a source for the [ownership checks](pyql_engine::ownership).
 
+use std::collections::BTreeMap;
+
 use pyql_catalog::EngineKind;
-use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::Table;
 use pyql_db_server::connection::Result;
 use pyql_engine::ownership::{Inventory, Mark, ObjectName, ReplicaKind};
 use pyql_expression::function::string::quote_literal;
+use pyql_source::engine::Aspect;
 use pyql_source::shard::Shard;
 use pyql_types::{Row, Type, Value};
 use xxhash_rust::xxh3::xxh3_64;
@@ -55,6 +57,26 @@ const DEPENDENTS: &str = "
         WHEN 'pg_attrdef'::regclass THEN (SELECT adrelid FROM pg_attrdef WHERE oid = objid)
         WHEN 'pg_trigger'::regclass THEN (SELECT tgrelid FROM pg_trigger WHERE oid = objid) END
     JOIN pg_namespace n ON n.oid = relnamespace WHERE deptype IN ('n', 'a')";
+
+/// The parts of [`Aspect::CatalogRows`] for a row of `found`.
+const CATALOG_ROWS: &str = "
+SELECT id::text
+UNION ALL SELECT xmin::text FROM pg_proc WHERE (tableoid, oid) = (catalog, id)
+UNION ALL SELECT xmin::text FROM pg_rewrite WHERE ev_class = id
+UNION ALL SELECT xmin::text FROM pg_sequence WHERE seqrelid = id
+UNION ALL SELECT xmin::text FROM pg_enum WHERE enumtypid = id
+UNION ALL SELECT xmin::text FROM pg_constraint WHERE contypid = id
+UNION ALL SELECT xmin::text FROM pg_attribute WHERE attrelid = id AND attnum > 0";
+
+/// The parts of [`Aspect::Text`]. With an empty search path, the server prints all schemas.
+const TEXT: &str = "
+SELECT pg_get_functiondef(oid) FROM pg_proc WHERE (tableoid, oid) = (catalog, id) AND prokind <> 'a'
+UNION ALL SELECT pg_get_viewdef(ev_class) FROM pg_rewrite WHERE ev_class = id
+UNION ALL SELECT (seqstart, seqincrement, seqmin, seqmax, seqcycle)::text FROM pg_sequence WHERE seqrelid = id
+UNION ALL SELECT enumlabel::text FROM pg_enum WHERE enumtypid = id
+UNION ALL SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE contypid = id AND contype = 'c'
+UNION ALL SELECT (typtype, format_type(typbasetype, typtypmod))::text FROM pg_type WHERE (tableoid, oid) = (catalog, id)
+UNION ALL SELECT (attname, format_type(atttypid, atttypmod))::text FROM pg_attribute WHERE attrelid = id AND attnum > 0 AND NOT attisdropped";
 
 /// The condition that the table with this oid has the write fence of a mirror or a source.
 fn is_fenced(oid: &str) -> String {
@@ -138,32 +160,41 @@ pub(crate) async fn inventory(session: &mut Session, names: &[ObjectName]) -> Re
         inventory
             .marks
             .extend(name.map(|name| (name.clone(), mark)));
-        inventory.permit = Permit::from_record(row.field(4)?);
+        inventory.may_replace = row.field(4)?;
     }
     Ok(inventory)
 }
 
-/// For each name, a hash of its object's oid and stored definition, without the object's name, owner and
-/// privileges. `None` if the name is free.
-pub(crate) async fn marks(session: &mut Session, names: &[ObjectName]) -> Result<Vec<Option<u64>>> {
-    let mut marks: Vec<Option<u64>> = vec![None; names.len()];
-    if names.is_empty() {
-        return Ok(marks);
+/// See [`pyql_source::engine::Catalog::versions`].
+pub(crate) async fn versions(
+    session: &mut Session,
+    objects: &BTreeMap<u32, ObjectName>,
+    aspect: Aspect,
+) -> Result<BTreeMap<u32, u64>> {
+    let mut versions = BTreeMap::<u32, u64>::new();
+    if objects.is_empty() {
+        return Ok(versions);
     }
+    let parts = match aspect {
+        Aspect::CatalogRows => CATALOG_ROWS,
+        Aspect::Text => TEXT,
+    };
+    let (oids, names): (Vec<u32>, Vec<ObjectName>) = objects.clone().into_iter().unzip();
+    // The server evaluates the condition first. A refresh writes a new file. With CONCURRENTLY, which
+    // needs a unique index, it only updates the view's row in `pg_class`.
     let sql = format!(
-        "{FOUND} SELECT number, pg_catalog.concat(id, \
-         (SELECT ev_action::text FROM pg_rewrite WHERE catalog = 'pg_class'::regclass AND ev_class = id AND ev_type = '1'), \
-         (SELECT pg_catalog.to_jsonb(p.*) - '{{proname,pronamespace,proowner,proacl}}'::text[] \
-          FROM pg_proc p WHERE (p.tableoid, p.oid) = (catalog, id))) FROM found"
+        "{FOUND} SELECT number, coalesce(part, '') FROM found, LATERAL ({parts} \
+         UNION ALL SELECT (relfilenode, (SELECT c.xmin FROM pg_index WHERE indrelid = id AND indisunique LIMIT 1))::text \
+         FROM pg_class c WHERE oid = id AND relkind = 'm') AS p (part) \
+         WHERE (SELECT set_config('search_path', '', true)) IS NOT NULL"
     );
-    for row in session.fetch(&sql, parameters(names)).await? {
-        let hash = xxh3_64(row.field::<&str>(1)?.as_bytes());
-        // A view or a composite type is found as a relation and as a type.
-        if let Some(mark) = marks.get_mut((row.field::<i64>(0)? - 1) as usize) {
-            *mark = Some(mark.unwrap_or_default().wrapping_add(hash));
+    for row in session.fetch(&sql, parameters(&names)).await? {
+        if let Some(oid) = oids.get((row.field::<i64>(0)? - 1) as usize) {
+            let sum = versions.entry(*oid).or_default();
+            *sum = sum.wrapping_add(xxh3_64(row.field::<&str>(1)?.as_bytes()));
         }
     }
-    Ok(marks)
+    Ok(versions)
 }
 
 /// Lists the objects with these names, each as the oids of its catalog and of itself, with a colon.

@@ -1,15 +1,8 @@
-//! The search path of pyql's sessions. It is that of the database's applications, without the schemas in
-//! which an [untrusted](crate::trust) role could put a function in the place of another.
+//! Keeps the schema `pyql` out of the search path of a role that is named `pyql` too.
 //!
-//! The schema `pyql` also stays out of the search path of a role that is named `pyql` too.
 //! The usual path begins with `"$user"`. Once pyql has created its schema, that role would find pyql's
 //! tables before its own, and create new objects among them. So `$user` is replaced by a name that no
 //! schema has: in pyql's sessions, and by a setting of the role in those of other programs.
-
-use pyql_db_server::connection::Result;
-
-use crate::source::connection::SourceConnection;
-use crate::trust::{is_trusted, own_tables, real_role};
 
 /// Takes the place of `$user` in a path that the role had set for this database.
 const IN_OWN_PATH: &str = "$user_hidden_by_pyql";
@@ -31,55 +24,9 @@ pub(crate) enum Until {
     TransactionEnds,
 }
 
-/// The statements that give a session pyql's path, on which the functions in checks, indexes and views may rely.
-///
-/// Before PostgreSQL 15 everybody may create objects in `public`, and such functions name its objects without
-/// a schema. An open schema stays for them, behind `pg_catalog`, unless an untrusted role has used the name of a built-in object
-/// there. Each write then looks for that role's objects with the names that the functions use.
+/// The statements that give a session the path of the database's applications, on which the functions
+/// in checks, indexes and views may rely.
 pub(crate) fn usual(until: Until) -> String {
-    let is_local = matches!(until, Until::TransactionEnds);
-    let [by_grantee, by_role, by_function, by_operator] =
-        ["grantee", "pg_roles.oid", "p.proowner", "o.oprowner"].map(is_trusted);
-    let real_grantee = real_role("grantee");
-    format!(
-        r"{}; DO $path$ DECLARE schemas pg_catalog.name[] := pg_catalog.current_schemas(false); shared pg_catalog.record; BEGIN
-        PERFORM pg_catalog.set_config('search_path', 'pg_catalog', {is_local});
-        FOR shared IN SELECT oid, nspname, creators FROM pg_namespace, LATERAL (SELECT nspowner
-            || ARRAY(SELECT grantee FROM aclexplode(nullif(nspacl, '{{}}')) WHERE privilege_type = 'CREATE')) AS listed (creators)
-            WHERE nspname = ANY (schemas) AND EXISTS (SELECT FROM unnest(creators) AS grantee
-                WHERE grantee = 0 OR NOT pg_has_role({real_grantee}, session_user, 'MEMBER'))
-        LOOP
-            CONTINUE WHEN NOT EXISTS (SELECT FROM unnest(shared.creators) AS grantee
-                WHERE CASE grantee WHEN 0 THEN EXISTS (SELECT FROM pg_roles WHERE oid >= 16384 AND NOT {by_role}) ELSE NOT {by_grantee} END);
-            IF NOT EXISTS (SELECT FROM pg_proc p, regexp_split_to_table(lower(prosrc), '\W+') AS word
-                WHERE p.oid >= 16384 AND prolang NOT IN (SELECT oid FROM pg_language WHERE lanname IN ('c', 'internal'))
-                    AND prorettype <> 'trigger'::regtype AND strpos(concat(proconfig), 'search_path=') = 0
-                    AND (provolatile = 'i' OR EXISTS (SELECT FROM pg_depend WHERE refclassid = p.tableoid AND refobjid = p.oid
-                        AND classid IN ('pg_constraint'::regclass, 'pg_rewrite'::regclass)))
-                    AND {by_function} AND word IN (
-                        SELECT lower(proname) FROM pg_proc p WHERE pronamespace = shared.oid AND {by_function}
-                        UNION ALL SELECT lower(typname) FROM pg_type WHERE typnamespace = shared.oid
-                        UNION ALL SELECT lower(relname) FROM pg_class WHERE relnamespace = shared.oid))
-            OR EXISTS (SELECT FROM pg_proc p JOIN pg_proc built_in USING (proname)
-                WHERE p.pronamespace = shared.oid AND built_in.oid < 16384 AND NOT {by_function})
-            OR EXISTS (SELECT FROM pg_operator o WHERE oprnamespace = shared.oid AND NOT {by_operator})
-            THEN schemas := array_remove(schemas, shared.nspname);
-            ELSE schemas := array_remove(schemas, 'pg_catalog'); END IF;
-        END LOOP;
-        PERFORM set_config('search_path', array_to_string(ARRAY(SELECT quote_ident(schema) FROM unnest(schemas) AS schema), ', '), {is_local});
-        END $path$",
-        of_applications(until)
-    )
-}
-
-/// The schemas in the path that a session has now.
-pub(crate) async fn schemas(connection: &mut SourceConnection) -> Result<Vec<String>> {
-    let sql = "SELECT pg_catalog.unnest(pg_catalog.current_schemas(false))";
-    connection.list(sql).await
-}
-
-/// The statements that give a session the path of the database's applications.
-pub(crate) fn of_applications(until: Until) -> String {
     let (scope, is_local) = match until {
         Until::SessionEnds => ("SESSION", false),
         Until::TransactionEnds => ("LOCAL", true),
@@ -100,8 +47,7 @@ pub(crate) fn create_schema() -> String {
          IF wanted = stored.path OR to_regclass('pyql.identity') IS NULL \
              AND EXISTS (SELECT FROM pg_class WHERE relnamespace = to_regnamespace('pyql')) THEN wanted := NULL; END IF;"
     ));
-    let close = own_tables::close(false);
-    format!("{hide}; CREATE SCHEMA IF NOT EXISTS pyql; {close}")
+    format!("{hide}; CREATE SCHEMA IF NOT EXISTS pyql")
 }
 
 /// The statement that gives the role its path back, if the schema is gone.

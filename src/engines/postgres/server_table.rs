@@ -14,13 +14,13 @@ use pyql_types::{Row, Type, Value, text};
 use super::errors::RowFields;
 use super::session::Session;
 use super::values::{Parameter, receive};
-use super::{ownership, stored, trust};
+use super::{ownership, stored};
 
 /// A table as the server stores it. Its alias in statements is `t`.
 pub(crate) struct ServerTable {
     pub(crate) name: String,
     pub(crate) columns: Vec<ServerColumn>,
-    /// Whether a write fails unless the table is still pyql's, and has no code of an untrusted role.
+    /// Whether a write fails unless the table is still pyql's.
     pub(crate) is_fenced: bool,
 }
 
@@ -192,16 +192,15 @@ impl ServerTable {
             let set: Vec<_> = (0..self.columns.len())
                 .filter(|position| !self.columns[*position].is_generated)
                 .collect();
-            let with = self.with_proof(true);
             let filter = format!(" WHERE {}", self.proof());
             if set.is_empty() {
                 let sql = format!(
-                    "{with}INSERT INTO {name} SELECT FROM pg_catalog.generate_series(1, $1::int8){filter}"
+                    "INSERT INTO {name} SELECT FROM pg_catalog.generate_series(1, $1::int8){filter}"
                 );
                 return (sql, vec![Parameter::integer(rows.len() as u64)]);
             }
             let sql = format!(
-                "{with}INSERT INTO {name} ({}) OVERRIDING SYSTEM VALUE SELECT {} FROM {}{filter}",
+                "INSERT INTO {name} ({}) OVERRIDING SYSTEM VALUE SELECT {} FROM {}{filter}",
                 joined(
                     set.iter()
                         .map(|position| self.columns[*position].name.clone())
@@ -232,8 +231,7 @@ impl ServerTable {
             });
             let sent = [key, set].concat();
             let sql = format!(
-                "{}UPDATE ONLY {} AS t SET {} FROM {}{}",
-                self.with_proof(true),
+                "UPDATE ONLY {} AS t SET {} FROM {}{}",
                 self.name,
                 joined(assignments),
                 self.unnested(&sent, 1, rows),
@@ -254,8 +252,7 @@ impl ServerTable {
         let column = &self.columns[position].name;
         queue(session, rows, |rows| {
             let sql = format!(
-                "{}UPDATE ONLY {} AS t SET {column} = t.{column} FROM {}{}",
-                self.with_proof(true),
+                "UPDATE ONLY {} AS t SET {column} = t.{column} FROM {}{}",
                 self.name,
                 self.unnested(key, 1, rows),
                 self.joined_by(key, rows)
@@ -269,11 +266,7 @@ impl ServerTable {
         queue(session, lists, |lists| {
             let using = self.unnested(key, 1, lists);
             let filter = self.joined_by(key, lists);
-            let with = self.with_proof(false);
-            let sql = format!(
-                "{with}DELETE FROM ONLY {} AS t USING {using}{filter}",
-                self.name
-            );
+            let sql = format!("DELETE FROM ONLY {} AS t USING {using}{filter}", self.name);
             (sql, self.keys(key, lists))
         })
     }
@@ -319,19 +312,10 @@ impl ServerTable {
         )
     }
 
-    /// What precedes each write, for the sake of its [condition](Self::proof).
-    fn with_proof(&self, stores_rows: bool) -> String {
-        if !self.is_fenced {
-            return String::new();
-        }
-        let columns = self.columns.iter().map(|column| column.name.as_str());
-        trust::proving(&self.name, stores_rows.then_some(columns))
-    }
-
     /// The condition that each write has.
     fn proof(&self) -> String {
         if self.is_fenced {
-            format!("{} AND (TABLE trusted)", ownership::proving(&self.name))
+            ownership::proving(&self.name)
         } else {
             "true".to_owned()
         }

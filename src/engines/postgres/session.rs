@@ -6,7 +6,6 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -113,7 +112,6 @@ impl Session {
                 )));
             }
             session.limits_files = found.field(2)?;
-            session.refuse_namesake().await?;
             if let Some(term) = session.connection.config.term {
                 pyql_db_server::term::claim(&mut session, term, runtime).await?;
             }
@@ -126,28 +124,6 @@ impl Session {
             session.profile = super::profile::read(&mut session).await?;
             Ok(session)
         })
-    }
-
-    /// Fails if somebody has dropped the database that pyql has created, and given its name to another.
-    async fn refuse_namesake(&mut self) -> Result<(), StorageError> {
-        let Some(created) = self.connection.config.created.clone() else {
-            return Ok(());
-        };
-        let sql = "SELECT oid::int8, pg_catalog.to_regnamespace('pyql') IS NOT NULL \
-                   FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database()";
-        let found = self.fetch(sql, Vec::new()).await?;
-        let found = found.first().ok_or_else(|| gone("database"))?;
-        let oid = found.field::<i64>(0)? as u32;
-        // An upgrade of the server or a restore can change the oid, and keeps pyql's schema.
-        if found.field::<bool>(1)? {
-            created.store(oid, Ordering::Relaxed);
-        } else if created.load(Ordering::Relaxed) != oid {
-            return Err(StorageError::failed(
-                "the database that pyql has created was dropped, and pyql leaves the new database of \
-                 its name untouched. Remove this replica, or run DROP DATABASE through the proxy",
-            ));
-        }
-        Ok(())
     }
 
     /// The server's major version.

@@ -7,7 +7,7 @@ use pyql_base::error::Error;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::collation::Collation;
-use pyql_catalog::consent::{Consent, Finding};
+use pyql_catalog::consent::Finding;
 use pyql_catalog::generated::{assigning_routine, is_generated};
 use pyql_catalog::original::Original;
 use pyql_catalog::schema::{Schema, Table};
@@ -38,7 +38,6 @@ use crate::migration::Migrator;
 use crate::mirror::Mirror;
 use crate::restore::Restore;
 use crate::statement::{Statement, Text, expect_written, texts};
-use crate::watch::Watch;
 
 /// The address of a database.
 #[boxed_async]
@@ -283,9 +282,14 @@ pub trait Catalog: Send {
     /// Returns the relations that depend on these objects, such as by a foreign key.
     async fn dependents(&mut self, names: &[ObjectName]) -> Result<Vec<ObjectName>>;
 
-    /// The same session, if the direct changes of the database's definitions are followed.
-    fn watch(&mut self) -> Option<&mut dyn Watch> {
-        None
+    /// Hashes an aspect of each of these objects that exists, if the database runs the data cluster's
+    /// own definitions. It may clear the search path of an open transaction.
+    async fn versions(
+        &mut self,
+        _objects: &BTreeMap<u32, ObjectName>,
+        _aspect: Aspect,
+    ) -> Result<BTreeMap<u32, u64>> {
+        Ok(BTreeMap::new())
     }
 
     /// Tells by their flat names which tables are [published](Schema::is_published). The result is
@@ -392,6 +396,15 @@ pub trait Catalog: Send {
     }
 }
 
+/// What tells two versions of an object apart.
+#[derive(Clone, Copy)]
+pub enum Aspect {
+    /// The identities of its rows in the server's catalog.
+    CatalogRows,
+    /// Its definition, and the last refresh of a materialized view.
+    Text,
+}
+
 /// The statements for each table and view. The first statement creates the relation itself.
 pub type Creation = BTreeMap<TableId, Vec<String>>;
 
@@ -469,9 +482,6 @@ impl From<String> for Alteration {
     }
 }
 
-/// The kind of the findings about roles whose code would run with the privileges of pyql's user.
-pub const TRUST: &str = "trust";
-
 /// Keeps other programs from writing. The triggers read the table `guard` of [`crate::state`].
 #[boxed_async]
 pub trait WriteFence: Send {
@@ -489,28 +499,6 @@ pub trait WriteFence: Send {
     /// Whether [`WriteFence::shield_other_users`] has changed something that is not undone yet.
     async fn has_shield(&mut self) -> Result<bool> {
         Ok(false)
-    }
-
-    /// Names the roles that own a schema in which pyql would keep its objects, unless they have pyql's privileges.
-    async fn foreign_schemas(&mut self) -> Result<Vec<Finding>> {
-        Ok(Vec::new())
-    }
-
-    /// Stores the roles that are accepted with [`TRUST`]. Their code, and that of their members, may run
-    /// with the privileges of pyql's user.
-    async fn trust(&mut self, _consent: &Consent) -> Result<()> {
-        Ok(())
-    }
-
-    /// Returns the names of the findings that [`WriteFence::trust`] would settle.
-    async fn trusted_with(&mut self, _consent: &Consent) -> Result<Vec<String>> {
-        Ok(Vec::new())
-    }
-
-    /// Closes pyql's tables with copies of rows to other roles, and keeps their objects out of this session.
-    /// Privileges and row security can change at any time, so a writer repeats this.
-    async fn exclude_other_roles(&mut self, _schema: &Schema) -> Result<()> {
-        Ok(())
     }
 
     /// Prepares the database for pyql's own tables.
@@ -551,21 +539,6 @@ pub trait WriteFence: Send {
 
     /// Whether another session is open that has called [`WriteFence::become_writer`].
     async fn has_writer(&mut self) -> Result<bool>;
-
-    /// The time since another session has last begun a statement that writes to the database as a
-    /// replica, or that has called this first; `None` if there is no such session. The lock on a file
-    /// ends with its process, so its holder is never silent.
-    async fn watch_writers(&mut self) -> Result<Option<std::time::Duration>> {
-        Ok(self
-            .has_writer()
-            .await?
-            .then_some(std::time::Duration::ZERO))
-    }
-
-    /// Ends the sessions that [`WriteFence::watch_writers`] finds.
-    async fn end_writers(&mut self) -> Result<()> {
-        Ok(())
-    }
 
     /// Moves the counters of the fenced tables past the values in their rows. MySQL and SQLite have
     /// done so with each row.

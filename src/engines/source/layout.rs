@@ -226,16 +226,6 @@ impl StoredColumn {
         }
     }
 
-    /// Whether some stored values are read as NULL, which only the invalid dates of MySQL are.
-    pub(crate) fn hides_values(&self, engine: EngineKind) -> bool {
-        engine == EngineKind::Mysql && self.is_null != "{} IS NULL"
-    }
-
-    /// The expression that reads the column.
-    pub(crate) fn selection(&self) -> String {
-        self.fill(self.selected)
-    }
-
     fn fill(&self, template: &str) -> String {
         filled(template, &self.name)
     }
@@ -527,7 +517,8 @@ impl Layout {
         if self.columns.is_empty() {
             return "1".to_owned();
         }
-        joined(self.columns.iter().map(StoredColumn::selection))
+        let columns = self.columns.iter();
+        joined(columns.map(|column| column.fill(column.selected)))
     }
 
     /// MySQL's expression for a hash of a stored row. It finds a row whose values pyql cannot write as

@@ -50,7 +50,6 @@ mod stream;
 mod suspend;
 mod switch;
 pub mod views;
-pub mod watch;
 
 pub use self::ownership::name_is_taken;
 pub use self::switch::run_each;

@@ -38,16 +38,6 @@ pub struct Migration {
     changes: Vec<(SchemaChange, [Arc<Schema>; 2])>,
 }
 
-/// How far a migration was completed or undone. In each case, the tables take the rows that pyql has.
-pub enum Settled {
-    /// Nothing is left to do.
-    Whole,
-    /// Another program's lock holds up the rest.
-    Locked,
-    /// The server refuses an old index or constraint. The error says what the owner can do.
-    Refused(StorageError),
-}
-
 /// What an engine without transactional DDL implements.
 #[boxed_async]
 pub trait Migrator: Send {
@@ -61,9 +51,9 @@ pub trait Migrator: Send {
     /// Drops what a committed migration has hidden. It can be repeated.
     async fn complete(&mut self) -> Result<()>;
 
-    /// Gives the tables in the journal their old definitions. It can be repeated, and must be until
-    /// it is [whole](Settled::Whole).
-    async fn undo(&mut self) -> Result<Settled>;
+    /// Gives the tables in the journal their old definitions. It can be repeated, and must be if it returns
+    /// false: the tables then take their old rows again, but another program's lock holds up the rest.
+    async fn undo(&mut self) -> Result<bool>;
 
     /// Keeps other sessions from migrating, or lets them again. Fails while another session migrates,
     /// which the server goes on with after its client has crashed.
@@ -187,10 +177,8 @@ pub(crate) async fn is_committed(connection: &mut dyn Connection) -> Result<Opti
 
 /// Completes or undoes the last migration, if that is still due. No transaction may be open.
 pub(crate) async fn settle(connection: &mut dyn Connection) -> Result<()> {
-    match try_settle(connection).await? {
-        Settled::Whole => return Ok(()),
-        Settled::Refused(error) => return Err(error),
-        Settled::Locked => {}
+    if try_settle(connection).await? {
+        return Ok(());
     }
     let message = "another program's lock keeps the source from undoing a failed migration";
     let error = Error::new(SqlState::LOCK_NOT_AVAILABLE, message);
@@ -200,16 +188,16 @@ pub(crate) async fn settle(connection: &mut dyn Connection) -> Result<()> {
 }
 
 /// Like [`settle`], with the result of [`Migrator::undo`].
-pub(crate) async fn try_settle(connection: &mut dyn Connection) -> Result<Settled> {
+pub(crate) async fn try_settle(connection: &mut dyn Connection) -> Result<bool> {
     if is_committed(connection).await?.is_none() {
-        return Ok(Settled::Whole);
+        return Ok(true);
     }
     migrator_of(connection)?.lock(true).await?;
     let settled = settle_alone(connection).await;
     migrator_of(connection)?.lock(false).await.and(settled)
 }
 
-async fn settle_alone(connection: &mut dyn Connection) -> Result<Settled> {
+async fn settle_alone(connection: &mut dyn Connection) -> Result<bool> {
     let syntax = connection.syntax();
     match is_committed(connection).await? {
         Some(true) => migrator_of(connection)?.complete().await?,
@@ -220,9 +208,8 @@ async fn settle_alone(connection: &mut dyn Connection) -> Result<Settled> {
                 keyless::restoration(syntax)
             );
             connection.run(&sql).await?;
-            match migrator_of(connection)?.undo().await? {
-                Settled::Whole => {}
-                unfinished => return Ok(unfinished),
+            if !migrator_of(connection)?.undo().await? {
+                return Ok(false);
             }
         }
         None => {}
@@ -230,7 +217,7 @@ async fn settle_alone(connection: &mut dyn Connection) -> Result<Settled> {
     connection
         .run(&state::removal(syntax, JOURNAL))
         .await
-        .map(|_| Settled::Whole)
+        .map(|_| true)
 }
 
 pub(crate) fn migrator_of(connection: &mut dyn Connection) -> Result<&mut dyn Migrator> {

@@ -9,14 +9,12 @@ use std::sync::Arc;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::SequenceValues;
 use pyql_catalog::adoption::Share;
-use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::{QueryConnection, Result, WriteConnection, unless_damaged};
 use pyql_engine::StorageError;
 use pyql_engine::apply::DdlBatch;
 use pyql_engine::position::LogPosition;
 use pyql_engine::release::{Losses, ReleaseMode};
-use pyql_engine::server_catalog::ServerCatalog;
 use pyql_engine::source::WithheldTriggers;
 use pyql_macros::boxed_async;
 use pyql_plan::Planner;
@@ -64,27 +62,17 @@ pub trait Mirror: Send {
     async fn end_changes(&mut self, schema: &Arc<Schema>) -> Result<()>;
 
     /// Gives a source the definitions of the schema `new`, for a repair of its rows. It has those of
-    /// `old`, except that the `damaged` tables have other columns. An adopted table that cannot be
-    /// altered is moved aside, if the permit covers it.
+    /// `old`, except that the `damaged` tables have other columns.
     async fn begin_repair(
         &mut self,
         schemas: [&Arc<Schema>; 2],
         damaged: &[TableId],
         planner: Planner,
-        permit: Option<&Permit>,
     ) -> Result<()>;
-
-    /// Has [`Mirror::finish`] refresh a materialized view, since the repaired source has missed that.
-    async fn refresh_at_finish(&mut self, view: TableId) -> Result<()>;
 
     /// Replaces the objects of the schema `old`, if that is known, by empty tables for a copy. From here
     /// to [`Mirror::finish`], the engine may commit what it has as an [`unfinished_copy`], and begin again.
-    async fn begin_copy(
-        &mut self,
-        old: Option<&Schema>,
-        new: &Arc<Schema>,
-        permit: Option<&Permit>,
-    ) -> Result<()>;
+    async fn begin_copy(&mut self, old: Option<&Schema>, new: &Arc<Schema>) -> Result<()>;
 
     /// Lets the engine commit a piece of a copy, between the rows of two tables.
     async fn end_step_of_copy(&mut self) -> Result<()>;
@@ -116,9 +104,6 @@ pub trait Mirror: Send {
         values: &SequenceValues,
         mode: ReleaseMode,
     ) -> Result<Losses>;
-
-    /// Lists the objects of the database, for a comparison with a released mirror.
-    async fn list_catalog(&mut self) -> Result<ServerCatalog>;
 
     /// Waits until all commits are on the server's disk. No transaction may be open.
     async fn flush_log(&mut self) -> Result<()>;

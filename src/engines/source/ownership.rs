@@ -7,7 +7,7 @@ use pyql_catalog::EngineKind;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::Result;
-use pyql_engine::ownership::{Conflict, Footprint, Mark, ObjectName, PERMIT_RECORD, ReplicaKind};
+use pyql_engine::ownership::{Conflict, Footprint, Mark, ObjectName, ReplicaKind};
 use pyql_engine::source::message::Counter;
 use pyql_engine::{Reason, StorageError};
 use pyql_types::name::quote;
@@ -165,10 +165,10 @@ pub(crate) async fn own_counters(
     Ok(own.map(|(_, counter)| counter).collect())
 }
 
-/// Creates or drops the [`PERMIT_RECORD`] of a mirror.
-pub(crate) async fn record_permit(connection: &mut dyn Connection, is_issued: bool) -> Result<()> {
-    let table = connection.syntax().own(PERMIT_RECORD);
-    let sql = if is_issued {
+/// Records in a mirror whether its owner lets pyql move objects aside.
+pub(crate) async fn allow_replace(connection: &mut dyn Connection, is_allowed: bool) -> Result<()> {
+    let table = connection.syntax().own("may_replace");
+    let sql = if is_allowed {
         format!("CREATE TABLE IF NOT EXISTS {table} (id integer PRIMARY KEY)")
     } else {
         format!("DROP TABLE IF EXISTS {table}")

@@ -191,8 +191,7 @@ pub async fn prepare(
     let syntax = connection.syntax();
     let reset = [
         state::removal(syntax, entry::POSITION),
-        // The objects that are created again must not be taken for direct changes.
-        crate::drift::forgetting(syntax),
+        state::removal(syntax, entry::VERSIONS),
         state::put_statements(syntax, entry::SCHEMA, 0, schema)?,
     ];
     let mut switch = Switch {

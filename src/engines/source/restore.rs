@@ -4,7 +4,6 @@ use pyql_catalog::EngineKind;
 use pyql_catalog::consent::Finding;
 use pyql_catalog::original::Original;
 use pyql_catalog::schema::{Schema, Table};
-use pyql_engine::ownership::ObjectName;
 
 /// The length from which the definition of a lost object is cut.
 const DEFINITION_BYTES_MAX: usize = 1000;
@@ -33,20 +32,6 @@ impl<'a> Restore<'a> {
             .collect()
     }
 
-    /// The restored views, if no table stays. Otherwise the source has the views that it had, because
-    /// pyql neither creates nor drops those of MySQL and SQLite.
-    pub(crate) fn views_of_another_source(self) -> Vec<ObjectName> {
-        let mut tables = self.before.tables.keys();
-        if tables.any(|id| self.after.table(*id).is_some()) {
-            return Vec::new();
-        }
-        let views = self.after.view_headings();
-        views
-            .filter(|view| self.before.heading(view.id).is_none())
-            .map(|view| ObjectName::relation(view.namespace, &view.name))
-            .collect()
-    }
-
     /// The table that has the name of an old table afterwards.
     pub fn successor(self, old: &Table) -> Option<&'a Table> {
         let namespace = self.after.namespace_named(old.namespace.name())?;
@@ -72,12 +57,4 @@ pub fn loss(table: &Table, kind: &str, name: &str, definition: &str) -> Finding 
         text += &format!(": {}", words.join(" "));
     }
     Finding::new("lose", &format!("{table}.{name}"), text)
-}
-
-/// The finding for an object that comes back in pyql, but that pyql cannot create in the source.
-pub fn absence(kind: &str, name: &str) -> Finding {
-    let text = format!(
-        "{kind} {name} works through pyql, but the source will not have it, because the backup has only its translation. Create it after a release"
-    );
-    Finding::new("lose", name, text)
 }

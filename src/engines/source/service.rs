@@ -5,21 +5,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use pyql_base::runtime::{Instant, Runtime};
-use pyql_catalog::consent::flags_for;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::server_objects::ExtensionTrial;
 use pyql_catalog::{EngineKind, SequenceValues};
 use pyql_db_server::connection::Server;
 use pyql_engine::StorageError;
-use pyql_engine::ownership::{Inventory, ObjectName, PERMIT_RECORD};
+use pyql_engine::ownership::{Inventory, ObjectName};
 use pyql_engine::position::LogPosition;
-use pyql_engine::server_catalog::ServerCatalog;
 use pyql_engine::source::maintenance::Maintenance;
 use pyql_engine::source::message::{
     Scope, SnapshotRequest, SnapshotStep, SourceAnswer, SourceError, SourceRequest, SwitchStep,
 };
-use pyql_introspection::definitions::Report;
-use pyql_introspection::parts::PartChange;
 use pyql_plan::Planner;
 use pyql_types::id::ClusterId;
 use pyql_types::write::Failure;
@@ -28,16 +24,16 @@ use tokio::sync::Mutex;
 use crate::auth_query::AuthQuery;
 use crate::capture;
 use crate::drift;
-use crate::engine::{Connection, Engine, TRUST};
+use crate::engine::{Connection, Engine};
 use crate::import::Examination;
-use crate::in_place::{self, InPlace};
+use crate::in_place::{self, InPlace, Overwritable};
 use crate::locks;
 use crate::ownership;
 use crate::refill::SavedSchema;
-use crate::restore::{Restore, absence};
+use crate::restore::Restore;
 use crate::shard_tables;
 use crate::snapshot::Snapshot;
-use crate::state::{self, Claim, claim_of, entry};
+use crate::state::{self, Claim, claim_of};
 use crate::stream::Stream;
 use crate::suspend::check_unrestored;
 use crate::switch::Switch;
@@ -66,10 +62,9 @@ pub struct SourceService {
     /// Materialized views are copied from this snapshot, so that a refresh ends no verification.
     view_snapshot: Mutex<Option<Snapshot>>,
     stream: Mutex<Option<Stream>>,
-    /// The direct changes that were listed last.
-    last_look: parking_lot::Mutex<Vec<PartChange>>,
     /// Held during the steps that change the source.
     switching: Mutex<()>,
+    may_repair: Arc<parking_lot::Mutex<Overwritable>>,
     asked: parking_lot::Mutex<Instant>,
     /// Whether the database had a claim at the last look.
     is_claimed: AtomicBool,
@@ -97,8 +92,8 @@ impl SourceService {
             snapshot: Mutex::default(),
             view_snapshot: Mutex::default(),
             stream: Mutex::default(),
-            last_look: parking_lot::Mutex::default(),
             switching: Mutex::default(),
+            may_repair: Arc::default(),
             asked: parking_lot::Mutex::new(runtime.now()),
             is_claimed: AtomicBool::new(false),
             leaves_no_trace: AtomicBool::new(false),
@@ -139,11 +134,11 @@ impl SourceService {
         Ok(found)
     }
 
-    /// Whether a mirror has the record of the permit of `--replace`.
-    pub async fn has_permit_record(&self) -> Result<bool, StorageError> {
+    /// Whether a mirror may move its owner's objects aside.
+    pub async fn may_replace(&self) -> Result<bool, StorageError> {
         let mut connection = self.engine.connect(&self.runtime).await?;
         let shard = connection.syntax().shard;
-        state::exists(&mut *connection, shard, PERMIT_RECORD).await
+        state::exists(&mut *connection, shard, "may_replace").await
     }
 
     /// The source's tables as a replica.
@@ -151,6 +146,7 @@ impl SourceService {
         Arc::new(InPlace::new(
             self.engine.clone(),
             self.database,
+            self.may_repair.clone(),
             self.planner,
         ))
     }
@@ -197,7 +193,6 @@ impl SourceService {
             SourceRequest::Logins if self.auth_query.is_none() => Ok(SourceAnswer::Done),
             SourceRequest::Maintain(work) => self.maintain(&work).await,
             SourceRequest::TryExtension(trial) => self.try_extension(&trial).await,
-            SourceRequest::ListCatalog => Ok(SourceAnswer::Catalog(self.list_catalog().await?)),
             SourceRequest::LeaveNoTrace => {
                 self.leaves_no_trace.store(true, Ordering::Relaxed);
                 Ok(SourceAnswer::Done)
@@ -205,8 +200,8 @@ impl SourceService {
             SourceRequest::Inventory(names) => {
                 Ok(SourceAnswer::Inventory(self.inventory(&names).await?))
             }
-            SourceRequest::RecordPermit(is_issued) => {
-                self.record_permit(is_issued).await?;
+            SourceRequest::AllowReplace(is_allowed) => {
+                self.allow_replace(is_allowed).await?;
                 Ok(SourceAnswer::Done)
             }
             SourceRequest::ListReplicas(replicas) => {
@@ -215,12 +210,12 @@ impl SourceService {
                 state::put(&mut *connection, state::entry::REPLICAS, &replicas).await?;
                 Ok(SourceAnswer::Done)
             }
-            SourceRequest::DirectChanges
-            | SourceRequest::NoteFollowed(_)
-            | SourceRequest::Roles => self.answer_on_drift(cluster, &request).await,
             SourceRequest::CheckRepair(schema) => self.check_repair(cluster, &schema).await,
-            SourceRequest::AllowRepair | SourceRequest::AllowRefill(_) => Err(lacks_permit()),
-            SourceRequest::ForbidRepair => Ok(SourceAnswer::Done),
+            // It checks no claim, so that the copy itself reports a source that was emptied.
+            SourceRequest::ForbidRepair => {
+                *self.may_repair.lock() = Overwritable::Nothing;
+                Ok(SourceAnswer::Done)
+            }
             request => {
                 let mut connection = self.connection().await?;
                 let answer = self.answer_in(&mut *connection, cluster, request).await?;
@@ -242,35 +237,6 @@ impl SourceService {
             Some(obstacle) => Err(SourceError::Refused(obstacle)),
             None => Ok(SourceAnswer::Done),
         }
-    }
-
-    /// Answers the requests with which the leader follows direct changes.
-    async fn answer_on_drift(
-        &self,
-        cluster: ClusterId,
-        request: &SourceRequest,
-    ) -> Result<SourceAnswer, SourceError> {
-        let mut connection = self.connection().await?;
-        expect_claim(&mut *connection, cluster).await?;
-        let answer = match request {
-            SourceRequest::NoteFollowed(followed) => {
-                let _alone = self.switching.lock().await;
-                drift::note_followed(&mut *connection, followed, &self.runtime).await?;
-                SourceAnswer::Done
-            }
-            SourceRequest::Roles => match connection.logins(None).await? {
-                Some(roles) => SourceAnswer::Logins(Box::new(roles)),
-                None => SourceAnswer::Done,
-            },
-            _ => {
-                let last = std::mem::take(&mut *self.last_look.lock());
-                let found = drift::look(&mut *connection, &last).await?;
-                self.last_look.lock().clone_from(&found.changes);
-                SourceAnswer::DirectChanges(found)
-            }
-        };
-        self.keep(connection);
-        Ok(answer)
     }
 
     async fn maintain(&self, work: &Maintenance) -> Result<SourceAnswer, SourceError> {
@@ -331,15 +297,6 @@ impl SourceService {
         }
     }
 
-    /// Answers [`SourceRequest::ListCatalog`].
-    pub async fn list_catalog(&self) -> Result<ServerCatalog, StorageError> {
-        let mut connection = self.engine.connect(&self.runtime).await?;
-        match connection.mirror() {
-            Some(mirror) => mirror.list_catalog().await,
-            None => Ok(ServerCatalog::default()),
-        }
-    }
-
     async fn inventory(&self, names: &[ObjectName]) -> Result<Inventory, StorageError> {
         let mut connection = self.connection().await?;
         let inventory = connection.inventory(names).await?;
@@ -350,13 +307,25 @@ impl SourceService {
         Ok(inventory)
     }
 
-    /// See [`SourceRequest::RecordPermit`]. A source never moves an object aside.
-    async fn record_permit(&self, is_issued: bool) -> Result<(), StorageError> {
+    /// Records whether a mirror may move its owner's objects aside. A source never does.
+    async fn allow_replace(&self, is_allowed: bool) -> Result<(), StorageError> {
         let mut connection = self.engine.connect(&self.runtime).await?;
         if claim_of(&mut *connection).await?.is_some() {
             return Ok(());
         }
-        ownership::record_permit(&mut *connection, is_issued).await
+        ownership::allow_replace(&mut *connection, is_allowed).await
+    }
+
+    /// Lets the next copy overwrite tables.
+    async fn allow(
+        &self,
+        connection: &mut dyn Connection,
+        cluster: ClusterId,
+        tables: Overwritable,
+    ) -> Result<SourceAnswer, SourceError> {
+        expect_claim(connection, cluster).await?;
+        *self.may_repair.lock() = tables;
+        Ok(SourceAnswer::Done)
     }
 
     async fn answer_in(
@@ -376,7 +345,14 @@ impl SourceService {
                 self.switch(connection).enlist().await?;
                 SourceAnswer::Done
             }
-            SourceRequest::CheckDrift => match drift::unknown_column(connection).await? {
+            SourceRequest::AllowRepair => {
+                self.allow(connection, cluster, Overwritable::All).await?
+            }
+            SourceRequest::AllowRefill(tables) => {
+                let tables = Overwritable::Only(tables);
+                self.allow(connection, cluster, tables).await?
+            }
+            SourceRequest::CheckDrift => match drift::find(connection).await? {
                 Some(change) => return Err(SourceError::Refused(change)),
                 None => SourceAnswer::Done,
             },
@@ -407,6 +383,9 @@ impl SourceService {
             SourceRequest::Switch(number, step) => {
                 let _alone = self.switching.lock().await;
                 expect_claim(connection, cluster).await?;
+                if matches!(step, SwitchStep::OpenFence | SwitchStep::Adopt { .. }) {
+                    *self.may_repair.lock() = Overwritable::Nothing;
+                }
                 if matches!(step, SwitchStep::UnfenceArriving(_)) {
                     // The snapshot of an interrupted import would keep its locks on the tables.
                     *self.snapshot.lock().await = None;
@@ -444,7 +423,6 @@ impl SourceService {
             let refusal = format!("{finding}. Restart the agent to accept that.");
             examined.definitions.report.refusals.push(refusal);
         }
-        leave_trust_to_operator(connection, &mut examined.definitions.report).await?;
         Ok(SourceAnswer::Examined(Box::new(examined.definitions)))
     }
 
@@ -462,7 +440,6 @@ impl SourceService {
                 is_ended: false,
             };
             state::create(connection, claim, self.database, write_to).await?;
-            connection.exclude_other_roles(&Schema::empty()).await?;
         }
         self.is_claimed.store(true, Ordering::Relaxed);
         expect_claim(connection, cluster).await
@@ -600,21 +577,10 @@ async fn restore_losses(
     connection: &mut dyn Connection,
     [before, after]: &[Arc<Schema>; 2],
 ) -> Result<SourceAnswer, SourceError> {
-    let restore = Restore { before, after };
-    let found = connection.restore_losses(restore).await?;
-    let mut found = found.map_err(SourceError::Refused)?;
-    if connection.syntax().engine != EngineKind::Postgres {
-        let views = restore.views_of_another_source();
-        let inventory = connection.inventory(&views).await?;
-        let missing = views.iter().filter(|view| inventory.mark(view).is_none());
-        found.extend(missing.map(|view| absence("view", &view.name)));
-    }
-    Ok(SourceAnswer::Findings(found))
-}
-
-/// The answer to a leader of 0.6.0, which asks for a repair without a permit.
-fn lacks_permit() -> SourceError {
-    SourceError::Refused("the source can be repaired once all nodes are upgraded".to_owned())
+    let found = connection.restore_losses(Restore { before, after }).await?;
+    found
+        .map(SourceAnswer::Findings)
+        .map_err(SourceError::Refused)
 }
 
 async fn expect_claim(
@@ -643,34 +609,4 @@ fn for_client<T>(
             None => Err(error.into()),
         },
     }
-}
-
-/// Only the agent's operator can lend its privileges to a role, so no client's consent settles such a finding.
-/// Once the tables are a replica, each write checks their code instead.
-async fn leave_trust_to_operator(
-    connection: &mut dyn Connection,
-    report: &mut Report,
-) -> Result<(), SourceError> {
-    let untrusted: Vec<_> = (report.needs_consent)
-        .extract_if(.., |finding| finding.kind() == TRUST)
-        .map(|finding| {
-            let flag = flags_for(std::slice::from_ref(&finding));
-            format!(
-                "{} To trust the role, restart the agent with {flag}",
-                finding.text
-            )
-        })
-        .collect();
-    if untrusted.is_empty() {
-        return Ok(());
-    }
-    if claim_of(connection).await?.is_none() {
-        report.refusals.extend(untrusted);
-    } else if state::get::<LogPosition>(connection, entry::POSITION)
-        .await?
-        .is_none()
-    {
-        report.cutover_obstacles.extend(untrusted);
-    }
-    Ok(())
 }

@@ -45,12 +45,6 @@ impl Standing {
     }
 }
 
-/// Whether another program has written to a source that is a replica, which no mirror has then got.
-pub async fn is_edited(connection: &mut dyn Connection) -> Result<bool> {
-    let sql = format!("SELECT count(*) FROM {}", connection.syntax().own("edits"));
-    Ok(state::number(connection, &sql).await? > Some(0))
-}
-
 /// The positions at which a source's sequences continue after its release. `logged` has those in
 /// the log, and is empty without it. Changes nothing.
 pub async fn sequences_at_release(

@@ -34,14 +34,14 @@ use crate::layout::{StoredColumn, Syntax};
 use crate::shard::Shard;
 
 /// The names of the entries that do not depend on the engine.
-pub mod entry {
+pub(crate) mod entry {
     pub(crate) const CLAIM: &str = "claim";
     /// Takes the place of [`CLAIM`] in a mirror, and has its data cluster once that is known.
     pub(crate) const MIRROR: &str = "mirror";
     /// Its number is the highest that a step has had.
     pub(crate) const SWITCH: &str = "switch";
     /// Exists while the tables are a replica. Its number is the applied index.
-    pub const POSITION: &str = "position";
+    pub(crate) const POSITION: &str = "position";
     /// Replaces [`POSITION`] when a release begins, for the checks of a release that is repeated.
     pub(crate) const LAST_POSITION: &str = "last position";
     /// Replaces [`POSITION`] while a mirror has only a part of a copy.
@@ -56,11 +56,8 @@ pub mod entry {
     pub(crate) const ARRIVED: &str = "arrived";
     /// Its number is the version of their encoding; see [`crate::fingerprint`].
     pub(crate) const SHAPES: &str = "shapes";
-    /// Has the epoch of the parts that were last seen, and is the beginning of the entries with their
-    /// groups; see [`crate::drift`].
-    pub(crate) const SEEN: &str = "seen";
-    /// The direct changes that the next schema entry follows. Its name begins with [`SEEN`].
-    pub(crate) const FOLLOWED: &str = "seen next";
+    /// The versions of the objects that cannot carry a mark; see [`crate::drift`].
+    pub(crate) const VERSIONS: &str = "versions";
     /// The run of the server in which the source was last seen with all acknowledged writes.
     pub(crate) const RUN: &str = "run";
     /// Exists from a suspension until the log has accepted the changes of other programs. It has

@@ -31,16 +31,14 @@ pub(crate) async fn altered_tables(
         .map(|entry| entry.1))
 }
 
-/// Returns a schema without the tables that are known to be altered, or detached.
+/// Returns a schema without the tables that are known to be altered.
 pub(crate) async fn unaltered(
     connection: &mut dyn Connection,
     schema: &Schema,
 ) -> Result<Schema, StorageError> {
-    let mut left_out = crate::drift::detached(connection, schema).await?;
-    left_out.extend(altered_tables(connection).await?.into_iter().flatten());
     let mut schema = schema.clone();
-    if !left_out.is_empty() {
-        schema.tables.retain(|id| !left_out.contains(id));
+    if let Some(altered) = altered_tables(connection).await? {
+        schema.tables.retain(|id| !altered.contains(id));
     }
     Ok(schema)
 }

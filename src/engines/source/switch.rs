@@ -16,7 +16,6 @@ use pyql_expression::function::large_object;
 use pyql_types::id::{SchemaVersion, Term};
 
 use crate::capture;
-use crate::drift;
 use crate::engine::{Connection, Engine};
 use crate::in_place;
 use crate::keyless;
@@ -274,8 +273,7 @@ impl Switch<'_> {
             .map(|entry| state::removal(syntax, entry))
             .join("; ");
         let of_sequences = in_place::SequenceEntries::removal(syntax);
-        let of_parts = drift::forgetting(syntax);
-        self.transaction(number, &format!("{removals}; {of_sequences}; {of_parts}"))
+        self.transaction(number, &format!("{removals}; {of_sequences}"))
             .await?;
         let statements = self.connection.restoration().await?;
         self.run_where_possible(&statements).await?;

@@ -15,7 +15,7 @@ use pyql_types::difference::{ChangedKeys, Difference};
 use pyql_types::encode::{encode_key, encode_row};
 use pyql_types::name::quote;
 use pyql_types::settings::{Io, Settings};
-use pyql_types::{Row, Type, Value, text};
+use pyql_types::{Row, Value, text};
 use rusqlite::{Connection, Statement, params_from_iter};
 
 use super::background::Throttle;
@@ -167,30 +167,19 @@ impl DifferenceScan<'_> {
 
 /// Stores the replica's row and the agreed row, or only counts them if there is no room.
 pub fn keep(found: &mut DifferingRows, table: &Table, rows: [Option<&Row>; 2], noticed: i64) {
-    let columns = || {
-        let columns = table.columns.iter();
-        columns.map(|column| (column.name.as_str(), &column.ty))
-    };
-    let [held, agreed] = rows.map(|row| row.map(|row| print(columns(), row)));
-    let difference = Difference {
-        noticed,
-        table: table.flat_name().into_owned(),
-        held,
-        agreed,
-    };
-    keep_printed(found, difference);
-}
-
-/// Like [`keep`], for rows that are [printed](print()) already.
-pub fn keep_printed(found: &mut DifferingRows, difference: Difference) {
-    let texts = difference.held.iter().chain(&difference.agreed);
-    let bytes: usize = texts.map(String::len).sum();
+    let [held, agreed] = rows.map(|row| row.map(|row| print(table, row)));
+    let bytes: usize = held.iter().chain(&agreed).map(String::len).sum();
     if found.rows.len() >= SAVED_ROWS_MAX || found.bytes + bytes > SAVED_BYTES_MAX {
         found.more += 1;
         return;
     }
     found.bytes += bytes;
-    found.rows.push(difference);
+    found.rows.push(Difference {
+        noticed,
+        table: table.flat_name().into_owned(),
+        held,
+        agreed,
+    });
 }
 
 fn are_identical((one, other): (&rusqlite::Row<'_>, &rusqlite::Row<'_>), table: &Table) -> bool {
@@ -208,9 +197,9 @@ fn encoded(row: &Row) -> Vec<u8> {
 }
 
 /// Formats a row as a JSON object that contains the columns as text.
-pub fn print<'a>(columns: impl Iterator<Item = (&'a str, &'a Type)>, row: &[Value]) -> String {
+fn print(table: &Table, row: &Row) -> String {
     let settings = Settings::default();
-    let columns = columns.zip(row).map(|((name, ty), value)| {
+    let columns = table.columns.iter().zip(row).map(|(column, value)| {
         let text = match value {
             Value::Null => serde_json::Value::Null,
             value => {
@@ -219,11 +208,11 @@ pub fn print<'a>(columns: impl Iterator<Item = (&'a str, &'a Type)>, row: &[Valu
                     transaction_time: 0,
                 };
                 let mut out = String::new();
-                text::output(value, ty, io, &mut out);
+                text::output(value, &column.ty, io, &mut out);
                 serde_json::Value::String(out)
             }
         };
-        (name.to_owned(), text)
+        (column.name.clone(), text)
     });
     serde_json::Value::Object(columns.collect()).to_string()
 }

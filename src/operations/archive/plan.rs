@@ -19,7 +19,6 @@ use crate::unlogged::{self, UnloggedPeriod};
 const READS_MAX: usize = 8;
 
 /// Times are in microseconds since 1970.
-#[derive(Clone)]
 pub struct RestorePlan {
     pub(crate) generation: Generation,
     pub(crate) backup: Backup,

@@ -50,7 +50,7 @@ pub(crate) struct CatalogRecord {
 }
 
 /// Completes a backup, whose pieces were written before.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 pub(crate) struct Backup {
     pub(crate) head: Head,
     pub(crate) sequence_values: SequenceValues,

@@ -8,7 +8,6 @@ use crate::generations::Listing;
 use crate::layout::Generation;
 
 /// The segments that continue a backup.
-#[derive(Clone)]
 pub(crate) struct SegmentChain {
     /// Each with its generation, and the indexes after and up to which it has entries.
     pub(crate) segments: Vec<(Generation, Index, Index)>,

@@ -321,7 +321,7 @@ impl Run<'_> {
 
     async fn set_defaults(&mut self, old: DefaultScope, own: DefaultScope) -> Result<()> {
         for (name, value) in self.old.defaults_of(old) {
-            match (self.check_default)(name, value, true) {
+            match (self.check_default)(name, value) {
                 Ok(change) => {
                     self.admin
                         .change(CatalogCommand::Defaults(own, change))

@@ -51,9 +51,7 @@ pub(super) async fn run(job: &Job, restore: &Restore, calls: &mut Calls) -> Resu
             None => complete(job, restore, &stage).await?,
         };
         drop(hold.take());
-        let loaded = load(job, restore, staged.insert(ready), approval.as_ref()).await;
-        job.end_write_stop();
-        match loaded {
+        match load(job, restore, staged.insert(ready), approval.as_ref()).await {
             Ok(()) if approval.is_none() => {}
             Ok(()) => return Ok(()),
             Err(error) => job.update(|progress| progress.failure = Some(JobFailure::from(&error))),

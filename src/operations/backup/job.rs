@@ -13,8 +13,7 @@ use pyql_base::runtime::Instant;
 use pyql_catalog::User;
 use pyql_endpoint::CopyProgress;
 use pyql_manager::GroupServices;
-use pyql_replication::restoring::WriteStop;
-use pyql_types::id::{Index, UserId};
+use pyql_types::id::UserId;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -28,11 +27,8 @@ use super::privileges::RestoreTarget;
 /// A job that waits for its client ends after this time.
 const IDLE_MAX: Duration = Duration::from_secs(3600);
 
-/// A restore stops loading, and lets clients write again, if its own client is silent for this time.
+/// A restore stops loading if its client has not asked for the progress for this time.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
-
-/// The time for which a restore waits for the writes that have just passed.
-const DRAIN_MAX: Duration = Duration::from_secs(5);
 
 /// The maximum number of notes of a restore.
 const NOTES_MAX: usize = 100;
@@ -69,8 +65,6 @@ pub struct Job {
     /// The time of the client's last request.
     touched: Mutex<Instant>,
     touches: Notify,
-    /// Exists while a restore in place refuses writes, with the last write before that, if it is known.
-    write_stop: Mutex<Option<(WriteStop, Option<Index>)>>,
 }
 
 impl Job {
@@ -114,7 +108,6 @@ impl Job {
             progress: Mutex::new((progress, Arc::default())),
             touched: Mutex::new(services.runtime().now()),
             touches: Notify::new(),
-            write_stop: Mutex::new(None),
         };
         (Arc::new(job), calls)
     }
@@ -142,57 +135,8 @@ impl Job {
     }
 
     pub(super) fn touch(&self) {
-        let now = self.services.runtime().now();
-        *self.touched.lock() = now;
-        if let Some((stop, _)) = &*self.write_stop.lock() {
-            stop.extend(now + SILENCE_MAX);
-        }
+        *self.touched.lock() = self.services.runtime().now();
         self.touches.notify_waiters();
-    }
-
-    /// Refuses the writes of clients to the database that a restore overwrites, for as long as the
-    /// job's own client goes on. Fails unless the user may overwrite that database.
-    pub async fn stop_writes(&self) -> Result<()> {
-        // A clone fills a database that has no clients yet.
-        if matches!(self.request, JobRequest::Clone(_)) {
-            return Ok(());
-        }
-        let (JobRequest::Restore(restore), false) = (&self.request, self.has_ended()) else {
-            return Err(wrong_call());
-        };
-        let target = RestoreTarget::find(&self.services.catalog(), &*self.user()?, restore)?;
-        let is_stopped = self.write_stop.lock().is_some();
-        let (RestoreTarget::Existing { id, .. }, false) = (target, is_stopped) else {
-            return Ok(());
-        };
-        let cluster = self.services.group.parts.led(id).ok_or_else(no_job)?;
-        let runtime = self.services.runtime();
-        let until = runtime.now() + SILENCE_MAX;
-        let stop = cluster.sequencer.restores.stop_writes(until);
-        // The writes that were admitted before are still on their way into the log.
-        let paused = runtime.timeout(DRAIN_MAX, cluster.sequencer.pause());
-        let is_drained = paused.await.is_ok();
-        let last_write = cluster.definition()?.last_write;
-        *self.write_stop.lock() = Some((stop, is_drained.then_some(last_write)));
-        Ok(())
-    }
-
-    /// Whether it is certain that no client has written after an index. The log can still have later
-    /// entries, as for the numbers that refused transactions have drawn from sequences.
-    pub(super) fn has_stopped_writes_after(&self, index: Index) -> bool {
-        let stop = self.write_stop.lock();
-        matches!(&*stop, Some((stop, Some(last))) if *last <= index && !stop.is_passed())
-    }
-
-    /// Undoes [`Job::stop_writes`], unless the job is loading the rows.
-    pub fn allow_writes(&self) {
-        if self.cancel.is_cancelled() || self.progress.lock().0.state != JobStatus::Working {
-            self.end_write_stop();
-        }
-    }
-
-    pub(super) fn end_write_stop(&self) {
-        *self.write_stop.lock() = None;
     }
 
     /// The time since the client's last request.
@@ -254,7 +198,6 @@ impl Job {
 
     /// Records the result, and keeps it until the client ends the job.
     pub(super) async fn end(&self, result: Result<()>, calls: &mut Calls) {
-        self.end_write_stop();
         self.update(|progress| {
             progress.state = JobStatus::Ended;
             progress.failure = result.as_ref().err().map(JobFailure::from);

@@ -8,7 +8,7 @@
 //! parses the values, and collects the rows in a file (`stage`), to which it may apply the
 //! kept log ([`history`]). Then one transaction replaces the contents of a data cluster
 //! (`load`). Replicas apply it like any other that creates and fills tables. A data cluster
-//! with external replicas keeps what is unchanged instead (`in_place`).
+//! with a source keeps what is unchanged instead (`in_place`).
 //!
 //! A `clone` takes the snapshot of a backup, and loads it like a restore.
 //!
@@ -83,8 +83,7 @@ const YIELDS_AFTER: Duration = Duration::from_secs(10);
 
 /// Checks the name and the value of a restored default, such as `("work_mem", "64MB")`, and returns
 /// the change that sets it. Only sessions know which settings exist, so the caller supplies this.
-/// The last argument says whether an admin restores it.
-pub type DefaultCheck = fn(&str, &str, bool) -> Result<DefaultChange>;
+pub type DefaultCheck = fn(&str, &str) -> Result<DefaultChange>;
 
 type Jobs = HashMap<(UserId, Uuid), Arc<Job>>;
 

@@ -1,12 +1,11 @@
 //! Replaces the contents of a data cluster by one transaction.
 //!
-//! Its rows enter the log as chunks, while clients still read the old tables. The last entry drops
-//! these and creates the new ones.
+//! Its rows enter the log as chunks, while clients go on with the old tables. Only the last
+//! entry, which drops these and creates the new ones, makes writers wait.
 
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use pyql_auth::account::is_admin;
 use pyql_base::error::{Error, Result};
 use pyql_binder::constant_context;
 use pyql_catalog::collation::Definition;
@@ -91,7 +90,7 @@ pub(super) async fn load(
         RestoreTarget::New { .. } => None,
     };
     if let Some(cluster) = existing
-        && has_external_replicas(&*cluster.definition()?)
+        && cluster.definition()?.schema.source.is_some()
     {
         let request = in_place::Request {
             job,
@@ -110,12 +109,14 @@ pub(super) async fn load(
     match &target {
         RestoreTarget::Existing { id, .. } => {
             let cluster = services.group.parts.led(*id).ok_or_else(no_job)?;
-            job.stop_writes().await?;
             let requested = Some((restore, &target));
             Box::pin(replace(job, requested, cluster.clone(), (staged, &schema))).await?;
-            if let Ok(definition) = cluster.definition() {
-                notes.extend(lagging_notes(&definition));
-            }
+            notes.extend(
+                cluster
+                    .definition()
+                    .iter()
+                    .flat_map(|definition| replica_notes(definition)),
+            );
         }
         RestoreTarget::New { name, .. } => {
             let contents = (staged, &schema);
@@ -165,9 +166,18 @@ async fn create(
     filled
 }
 
-fn has_external_replicas(cluster: &ClusterState) -> bool {
-    let mut replicas = cluster.replicas.values();
-    cluster.schema.source.is_some() || replicas.any(|replica| replica.location.is_remote())
+/// Returns the notes for the owner of external replicas after a restore in place.
+fn replica_notes(cluster: &ClusterState) -> Vec<String> {
+    let mut notes = Vec::new();
+    if cluster
+        .replicas
+        .values()
+        .any(|replica| replica.location.is_remote())
+    {
+        notes.push("the tables in external replicas are new: privileges, indexes and views that you had added there must be created again".to_owned());
+    }
+    notes.extend(lagging_notes(cluster));
+    notes
 }
 
 /// Returns a note for each replica that gets a restore later.
@@ -189,10 +199,9 @@ pub(super) fn lagging_notes(cluster: &ClusterState) -> impl Iterator<Item = Stri
 async fn set_defaults(job: &Job, id: ClusterId, definitions: &Definitions) -> Result<Vec<String>> {
     let mut notes = Vec::new();
     let cluster = Some(id);
-    let is_admin = is_admin(&*job.user()?);
     for (name, value) in &definitions.settings {
         job.check_client()?;
-        match (job.check_default)(name, value, is_admin) {
+        match (job.check_default)(name, value) {
             Ok(change) => {
                 let sessions = DefaultScope {
                     cluster,
@@ -251,7 +260,7 @@ pub(super) async fn replace(
         growth,
         sequence_values: sequence_values(&staged.definitions, &ids),
     };
-    transaction.commit(content, None).await
+    transaction.commit(content).await
 }
 
 /// The bytes that a restore adds to a data cluster. Fails with 53400 if its owner lacks the room.

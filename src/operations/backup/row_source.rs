@@ -60,7 +60,6 @@ impl RowSource {
             schema: reader.schema.clone(),
             file: CopyFile::borrowed(replica.path().to_owned()),
             term: None,
-            permit: None,
         };
         let source = RowSource {
             reader,

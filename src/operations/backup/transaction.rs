@@ -5,10 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::error::{Error, Result};
-use pyql_base::invariant;
 use pyql_catalog::SequenceValue;
 use pyql_catalog::change::{SchemaChange, SchemaStep};
-use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::Schema;
 use pyql_parser::command::Isolation;
 use pyql_raft::command::{ChunkList, SchemaEntry};
@@ -127,11 +125,8 @@ impl<'a> RestoreTransaction<'a> {
         Ok(list)
     }
 
-    /// Logs the entry, and waits for the replicas. The tables of a source need a permit.
-    pub(super) async fn commit(self, content: Content, permit: Option<&Permit>) -> Result<()> {
-        let is_permitted = self.old.source.is_none()
-            || permit.is_some_and(|permit| self.old.tables.keys().all(|id| permit.covers(*id)));
-        invariant!(is_permitted, "a restore has no permit for its source")?;
+    /// Logs the entry, and waits for the replicas.
+    pub(super) async fn commit(self, content: Content) -> Result<()> {
         self.job.begin("applying on the replicas", "");
         let cluster = &self.transaction.cluster;
         let [changes, later] = content.steps;

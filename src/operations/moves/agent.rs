@@ -8,13 +8,11 @@ use pyql_catalog::SequenceValue;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_endpoint::Endpoint;
 use pyql_engine::release::Losses;
-use pyql_engine::server_catalog::ServerCatalog;
 use pyql_engine::source::message::{
-    ComparedView, Counter, DirectChanges, Following, Page, PageRequest, Poll, Position, Scope,
-    SnapshotRequest, SnapshotStep, SourceAnswer, SourceError, SourceRequest, Suspension,
-    SwitchStep, ViewSummary,
+    ComparedView, Counter, Following, Page, PageRequest, Poll, Position, Scope, SnapshotRequest,
+    SnapshotStep, SourceAnswer, SourceError, SourceRequest, Suspension, SwitchStep, ViewSummary,
 };
-use pyql_introspection::access::{Access, Logins};
+use pyql_introspection::access::Logins;
 use pyql_introspection::definitions::Definitions;
 use pyql_types::digest::Digest;
 use pyql_types::id::{Index, TableId};
@@ -91,15 +89,6 @@ impl Agent {
         }
     }
 
-    pub(crate) async fn direct_changes(&self) -> Result<DirectChanges> {
-        ask!(self, SourceRequest::DirectChanges, SourceAnswer::DirectChanges(found) => found)
-    }
-
-    /// All roles of the server.
-    pub(crate) async fn roles(&self) -> Result<Access> {
-        ask!(self, SourceRequest::Roles, SourceAnswer::Logins(roles) => roles.access)
-    }
-
     pub(crate) async fn published(&self) -> Result<BTreeMap<String, bool>> {
         ask!(self, SourceRequest::Published, SourceAnswer::Published(tables) => tables)
     }
@@ -114,10 +103,6 @@ impl Agent {
 
     pub(crate) async fn rehearse_release(&self) -> Result<Losses> {
         ask!(self, SourceRequest::RehearseRelease, SourceAnswer::Losses(losses) => losses)
-    }
-
-    pub(crate) async fn list_catalog(&self) -> Result<ServerCatalog> {
-        ask!(self, SourceRequest::ListCatalog, SourceAnswer::Catalog(catalog) => catalog)
     }
 
     pub(crate) async fn marker(&self) -> Result<Position> {

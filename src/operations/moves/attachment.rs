@@ -1,4 +1,4 @@
-//! Begins and ends the data cluster's relation to a source.
+//! Begins and ends the data cluster's relation to a source, and leaves its tables to a replica for good.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,36 +7,57 @@ use std::time::Duration;
 use pyql_base::error::{Error, SqlState};
 use pyql_catalog::adoption::Share;
 use pyql_catalog::change::SchemaChange;
+use pyql_catalog::consent::Consent;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::source::{Carried, Phase, RoleOrigin, Source};
-use pyql_catalog::{ReplicaState, source_limits};
+use pyql_catalog::{Replica, ReplicaState, source_limits};
 use pyql_endpoint::message::room_needed;
-use pyql_engine::release::Losses;
+use pyql_engine::source::message::{SourceError, SourceRequest};
 use pyql_introspection::definitions::{Definitions, Report};
 use pyql_manager::joining::known_replica;
 use pyql_manager::source::Attachment;
+use pyql_replication::replica::ReplicaHandle;
 
 use crate::agent::Agent;
-use crate::cutover::check_consent;
+use crate::cutover::{check_consent, refuse_unaccepted};
 use crate::failure::{Failure, Result, refuse_any};
 use crate::migration::Migration;
 use crate::work::{ImportTransaction, Statements};
-use crate::{arrival, counters, define, omitted};
+use crate::{arrival, counters, define, losses, omitted};
 
 /// The timeout for taking the last changes of a source that is removed.
 const LAST_CHANGES_MAX: Duration = Duration::from_secs(10);
 
-/// What is prepared for the end of a source.
-pub(crate) struct Parting {
-    /// Has added the columns that only the source had.
-    work: Option<ImportTransaction>,
-    /// Whether the data cluster has got the last counters of a source that it follows.
-    has_counters: bool,
-    /// Whether the data cluster accepts no writes afterwards.
-    closes: bool,
-    notices: Vec<String>,
-    /// What the data cluster cannot take from the source.
-    pub(crate) losses: Losses,
+/// The time for which a removal waits until the database is given back, and the interval of looks.
+pub(crate) const RELEASE_MAX: Duration = Duration::from_secs(60);
+const RELEASE_POLL: Duration = Duration::from_millis(50);
+
+/// The same time for a mirror whose agent has just answered, and may have to copy all rows.
+pub(crate) const CONVERSION_MAX: Duration = Duration::from_secs(6 * 3600);
+
+/// The notice for a database whose agent has not confirmed the release.
+const NOT_GIVEN_BACK: &str =
+    "the database was not given back yet: stop its agent, and run `pyql release --force --db URL`";
+
+/// The advice after a hand-over whose outcome is unknown.
+const FINISH: &str = "If the database still refuses writes, stop its agent, and run `pyql release --force --db URL`. \
+     To go on with pyql instead, run `pyql move reopen`";
+
+/// What the removal of a source has to report.
+pub(crate) struct Detached {
+    pub(crate) notices: Vec<String>,
+    /// Whether the agent has confirmed the release, or had nothing to release.
+    pub(crate) is_released: bool,
+}
+
+impl Detached {
+    /// All notices, also for a database that may still refuse direct writes.
+    pub(crate) fn into_notices(mut self) -> Vec<String> {
+        if !self.is_released {
+            self.notices.push(NOT_GIVEN_BACK.to_owned());
+        }
+        self.notices
+    }
 }
 
 /// The state of a data cluster that has left its tables to a database for good.
@@ -185,9 +206,8 @@ impl Migration {
         *self.manager.source.subject.lock() = None;
     }
 
-    /// Takes from a source what the data cluster needs in order to go on without it. With `closes`, the
-    /// data cluster will accept no writes. `is_away` says that the source's agent does not answer.
-    pub(crate) async fn prepare_parting(&mut self, closes: bool, is_away: bool) -> Result<Parting> {
+    /// Removes the source. With `closes`, the data cluster accepts no writes afterwards.
+    pub(crate) async fn detach(&mut self, closes: bool) -> Result<Detached> {
         let source = self.site.source()?;
         let mut notices = Vec::new();
         let mut has_counters = false;
@@ -202,38 +222,56 @@ impl Migration {
             if !has_counters {
                 notices.push("the pyql database may lack the source's last changes".to_owned());
             }
+        } else if source.phase == Phase::Serving
+            && !source
+                .share
+                .arrival
+                .as_ref()
+                .is_some_and(|arrival| arrival.is_joining)
+            && !self.await_sync().await?
+        {
+            if self.replica_state(&source)? == Some(ReplicaState::CatchingUp) {
+                return Err(SourceError::Busy(
+                    "the source is still catching up, and would lack writes".to_owned(),
+                )
+                .into());
+            }
+            notices.push(
+                "the source was not in sync, so it may lack writes of the pyql database".to_owned(),
+            );
         }
         let is_current = has_counters
-            || !is_away
-                && source.phase == Phase::Serving
+            || source.phase == Phase::Serving
                 && source.share.arrival.is_none()
                 && self.replica_state(&source)? == Some(ReplicaState::InSync);
-        let mut losses = Losses::default();
         let mut work = None;
         if is_current && !closes {
-            work = self.copy_omitted(&mut notices, &mut losses).await?;
-        } else if !closes && !source.hides_all() {
-            losses = omitted::lost(&source, &*self.site.schema()?);
+            work = self.copy_omitted(&mut notices).await?;
+        } else if !closes {
+            notices.extend(omitted::lost(&source, &*self.site.schema()?));
         }
         self.follower = None;
-        Ok(Parting {
-            work,
-            has_counters,
-            closes,
-            notices,
-            losses,
-        })
-    }
-
-    /// Ends the state of a source that is released, and returns notices.
-    pub(crate) async fn end_parting(&mut self, parting: Parting) -> Result<Vec<String>> {
-        let work = match parting.work {
+        if !source.hides_all() {
+            let catalog = self.site.cluster.log.node.catalog();
+            let schema = self.site.schema()?;
+            let cluster = self.site.cluster.id;
+            notices.extend(catalog.only_in_pyql(cluster, &schema, Some(&*source), |_| false));
+            if let Some(replica) = known_replica(&*self.site.cluster.definition()?, source.database)
+            {
+                notices.extend(losses::left_out_of_source(&schema, replica));
+            }
+        }
+        let is_released = self.replica_state(&source)?.is_none()
+            || self.give_back(source.database, RELEASE_MAX).await?;
+        let work = match work {
             Some(work) => work,
             None => ImportTransaction::begin(&self.site).await?,
         };
-        self.end_source(work, parting.has_counters, parting.closes)
-            .await?;
-        Ok(parting.notices)
+        self.end_source(work, has_counters, closes).await?;
+        Ok(Detached {
+            notices,
+            is_released,
+        })
     }
 
     async fn take_last_changes(&mut self) -> Result<()> {
@@ -242,6 +280,38 @@ impl Migration {
         }
         self.catch_up().await?;
         self.take_counters().await
+    }
+
+    /// Removes the replica in a database, and waits until its agent has released the tables. Returns
+    /// whether it has.
+    pub(crate) async fn give_back(&self, database: uuid::Uuid, limit: Duration) -> Result<bool> {
+        let cluster = &self.site.cluster;
+        let definition = cluster.definition()?;
+        let handle = known_replica(&definition, database)
+            .and_then(|replica| cluster.replicas.handle(replica.id));
+        self.manager
+            .joins
+            .remove_endpoint(&definition, database)
+            .await?;
+        Ok(match handle {
+            Some(handle) => self.await_release(&handle, limit).await,
+            None => false,
+        })
+    }
+
+    /// Waits until the agent of a removed replica has answered. Returns whether it has released the tables.
+    pub(crate) async fn await_release(&self, handle: &ReplicaHandle, limit: Duration) -> bool {
+        let runtime = &self.site.cluster.runtime;
+        let released = runtime.timeout(limit, async {
+            loop {
+                let released = handle.status().released;
+                match released {
+                    Some(is_released) => return is_released,
+                    None => runtime.sleep(RELEASE_POLL).await,
+                }
+            }
+        });
+        released.await.unwrap_or(false)
     }
 
     /// Ends the state of a source that has no replica. Tables whose import is complete stay.
@@ -280,23 +350,107 @@ impl Migration {
         Ok(())
     }
 
+    /// Closes the data cluster for writes, and makes the tables of a replica ordinary ones.
+    pub(crate) async fn release_to(
+        &mut self,
+        database: uuid::Uuid,
+        consent: &Consent,
+    ) -> Result<Vec<String>> {
+        let definition = self.site.cluster.definition()?;
+        if let Some(earlier) = &definition.schema.source
+            && earlier.phase == Phase::HandedOver
+        {
+            let location = &earlier.location;
+            return Err(Failure::refused(format!(
+                "the pyql database was already handed over to {location}. {FINISH}"
+            )));
+        }
+        let joins = &self.manager.joins;
+        let agent = joins.connect_to_replica(&definition, database)?;
+        let mirror = self.check_hand_over(database)?;
+        let described = agent
+            .describe()
+            .await
+            .map_err(|fault| Error::unavailable(fault.to_string()))?;
+        let rehearsed = self.site.cluster.definition()?.last_write;
+        let losses = self.losses_of(&mirror).await?;
+        refuse_unaccepted("a hand-over", &consent.missing(losses.findings.clone()))?;
+        self.check_hand_over(database)?;
+        let closed = handed_over(database, described.location);
+        let mirrors = [&mirror];
+        let mut later = self.close_for(closed, &mirrors, rehearsed, consent).await?;
+        let losses = later.pop().unwrap_or(losses);
+        let mut notes: Vec<_> = losses.lines().cloned().collect();
+        let catalog = self.site.cluster.log.node.catalog();
+        notes.extend(catalog.only_in_pyql(definition.id, &definition.schema, None, |_| false));
+        self.end_release().await?;
+        Ok(notes)
+    }
+
     /// Lets a data cluster accept writes again after a hand-over or a release, whatever their outcome was.
     pub(crate) async fn reopen(&mut self) -> Result<Vec<String>> {
         let source = self.site.schema()?.source.clone();
         let Some(source) = source.filter(|source| source.phase == Phase::HandedOver) else {
             return Err(Failure::refused("the database was not handed over"));
         };
-        let definition = self.site.cluster.definition()?;
-        // Its release has failed, and no later leader must complete it.
-        if let Some(replica) = known_replica(&definition, source.database)
-            && replica.state == ReplicaState::Released
-        {
-            self.manager.joins.remove_fenced(replica.id).await?;
-        }
-        self.forget_source().await?;
-        Ok(vec![format!(
+        let mut notices = self.detach(false).await?.into_notices();
+        notices.push(format!(
             "warning: pyql accepts writes again. If {} accepts writes too, the two differ from now on: use only one",
             source.location
-        )])
+        ));
+        Ok(notices)
+    }
+
+    /// Returns the mirror in a database, unless it cannot take over now.
+    fn check_hand_over(&self, database: uuid::Uuid) -> Result<Replica> {
+        let cluster = &self.site.cluster;
+        let definition = cluster.definition()?;
+        let mirror = definition.in_sync().find(|own| own.endpoint == database);
+        let has_prepared = cluster
+            .log
+            .with_signals(|signals| !signals.prepared.all().is_empty());
+        Err(Failure::refused(match mirror {
+            _ if definition.schema.source.is_some() => {
+                "the pyql database has a source: remove that first"
+            }
+            None => "the database is not in sync",
+            Some(_) if definition.in_sync().count() < 2 => {
+                "the database is the only replica in sync: give it back with `pyql release`"
+            }
+            Some(_) if has_prepared => "there are prepared transactions",
+            Some(mirror) => return Ok(mirror.clone()),
+        }))
+    }
+
+    /// Completes a release if the database has all writes, and otherwise undoes it.
+    pub(crate) async fn end_release(&mut self) -> Result<()> {
+        let source = self.site.source()?;
+        let definition = self.site.cluster.definition()?;
+        let handle = known_replica(&definition, source.database)
+            .filter(|replica| replica.state == ReplicaState::InSync);
+        let handle = handle.and_then(|replica| self.site.cluster.replicas.handle(replica.id));
+        let position = match handle {
+            Some(handle) => {
+                let told = Agent(handle.endpoint.clone())
+                    .tell(SourceRequest::LeaveNoTrace)
+                    .await;
+                let position = handle.endpoint.position().await;
+                if told.is_ok() { position.ok() } else { None }
+            }
+            None => None,
+        };
+        if position.is_none_or(|position| position.applied < definition.last_write) {
+            self.set_source(None).await?;
+            return Err(Error::unavailable(
+                "the database has not applied all writes; nothing has changed",
+            )
+            .into());
+        }
+        if !self.give_back(source.database, CONVERSION_MAX).await? {
+            return Err(Failure::refused(format!(
+                "pyql no longer accepts writes, but the agent has not confirmed the release. {FINISH}"
+            )));
+        }
+        Ok(())
     }
 }

@@ -3,7 +3,6 @@
 //! The data cluster closes for writes, and the source confirms that it has all of them. The cutback is
 //! decided when the log ends the source's replica. Its write fence opens after that.
 
-use pyql_catalog::group::Format;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::source::Phase;
 use pyql_catalog::{EngineKind, ReplicaState};
@@ -13,13 +12,10 @@ use pyql_engine::source::message::{Position, SourceError, SourceRequest, SwitchS
 use crate::failure::{Failure, Result};
 use crate::migration::Migration;
 use crate::work::ImportTransaction;
-use crate::{counters, define, keep};
+use crate::{counters, define};
 
 const MISSED_CHANGES: &str = "the source has missed schema changes. Its table pyql.pending lists what it still lacks, \
     and a table that could not be altered is now in its schema pyql_kept";
-
-const SAVED_ROWS: &str = "the rows that the repair overwrites or deletes are saved. pyql.differences shows up to 1,000 of them. \
-    All are in the directory saved-rows below the data directory of the source's agent or proxy, whose log names the file";
 
 impl Migration {
     /// With `discards`, the source need not be in sync, and all its rows are imported again.
@@ -37,10 +33,6 @@ impl Migration {
         scope.skips_stream = false;
         let definitions = agent.examine(scope).await?;
         let has_stream = definitions.report.stream_obstacles.is_empty();
-        let format = self.site.cluster.log.node.catalog().common_format();
-        let keeps_types =
-            agent.0.engine() != EngineKind::Postgres && !discards && format >= Format::V0_7;
-        let own_types = keeps_types.then(|| keep::types::find(&schema, &definitions));
         self.site.update(|source| source.number += 1).await?;
         let number = self.site.source()?.number;
         if has_stream {
@@ -58,7 +50,6 @@ impl Migration {
         let source = work.source_mut();
         (source.phase, source.has_stream, source.chosen) = (Phase::CuttingBack, has_stream, chosen);
         source.imported = define::remembered(&definitions);
-        source.carried.own_types = own_types;
         work.commit().await?;
         let decided = self.decide_cutback(discards).await;
         self.end_cutback(decided.clone().ok()).await?;
@@ -244,10 +235,6 @@ impl Migration {
         }
         let handle = self.handle()?;
         let schema = self.site.schema()?;
-        let permits = self.site.cluster.replicas.permits();
-        permits.check_upgraded(&handle).await?;
-        let last_saved = || handle.endpoint.saved_rows().last().map(|row| row.noticed);
-        let saved_before = last_saved();
         let mut notes = self.prepare_refill(true).await?.unwrap_or_default();
         // Without this check the repair could overwrite the owner's own tables.
         match handle
@@ -275,19 +262,26 @@ impl Migration {
                 notes.push(MISSED_CHANGES.to_owned());
             }
         }
-        permits.order_repair(&handle).await?;
+        handle.update(|status| status.may_overwrite = true);
+        let requested = self
+            .site
+            .cluster
+            .replicas
+            .in_sync_set()
+            .request_repair(handle.id, true)
+            .await;
+        requested.inspect_err(|_| handle.update(|status| status.may_overwrite = false))?;
         let is_in_sync = self.await_sync().await?;
         let source = self.site.source()?;
         if self.replica_state(&source)? == Some(ReplicaState::Quarantined) {
+            // A comparison may have quarantined the source before any copy began.
+            handle.update(|status| status.may_overwrite = false);
             return Err(Failure::refused(
                 "the repair has failed, and the source is still quarantined; `pyql move` shows the reason",
             ));
         }
         let goes_on = "the source is not in sync yet; pyql.replicas shows its repair";
         notes.extend((!is_in_sync).then(|| goes_on.to_owned()));
-        if !is_in_sync || last_saved() != saved_before {
-            notes.push(SAVED_ROWS.to_owned());
-        }
         Ok(notes)
     }
 }

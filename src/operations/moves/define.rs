@@ -51,14 +51,6 @@ fn imported(definition: &Definition) -> ImportedObject {
     }
 }
 
-/// Records that an object was created from a definition.
-pub(crate) fn remember(work: &mut ImportTransaction, definition: &Definition) {
-    let object = definition.object.clone();
-    work.source_mut()
-        .imported
-        .insert(object, imported(definition));
-}
-
 /// Whether an imported object fits its definition, or will after [`grow`].
 fn is_kept(work: &ImportTransaction, old: &ImportedObject, definition: &Definition) -> bool {
     match &definition.growth {
@@ -91,17 +83,20 @@ async fn grow(work: &mut ImportTransaction, definition: &Definition) -> Result<(
             added => added?,
         }
     }
-    remember(work, definition);
+    let object = definition.object.clone();
+    work.source_mut()
+        .imported
+        .insert(object, imported(definition));
     Ok(())
 }
 
-/// Drops the objects that have changed or are gone. Returns the tables that must be copied again: the
-/// `stale` ones, those that have lost a column, and those whose rows these would change by their cascades.
+/// Drops the objects that have changed or are gone, and the `stale` tables. So go the tables that have
+/// lost a column by that, and those whose rows the dropped ones would change by their cascades.
 pub(crate) async fn drop_outdated(
     work: &mut ImportTransaction,
     definitions: &Definitions,
     mut stale: BTreeSet<TableId>,
-) -> Result<BTreeSet<TableId>> {
+) -> Result<()> {
     let before = work.schema();
     let present: BTreeMap<_, _> = definitions
         .all()
@@ -147,15 +142,6 @@ pub(crate) async fn drop_outdated(
     {
         stale.insert(link.child);
     }
-    Ok(stale)
-}
-
-/// Drops those of the `stale` tables that still exist.
-pub(crate) async fn drop_tables(
-    work: &mut ImportTransaction,
-    stale: &BTreeSet<TableId>,
-) -> Result<()> {
-    let after = work.schema();
     for table in stale
         .iter()
         .filter(|id| stores_rows(&after, **id))
@@ -238,8 +224,7 @@ pub(crate) fn altered_citext(
 
 /// Drops all imported objects.
 pub(crate) async fn drop_all(work: &mut ImportTransaction) -> Result<()> {
-    let stale = drop_outdated(work, &Definitions::default(), row_tables(&work.schema())).await?;
-    drop_tables(work, &stale).await
+    drop_outdated(work, &Definitions::default(), row_tables(&work.schema())).await
 }
 
 async fn drop_object(work: &mut ImportTransaction, sql: &str) -> Result<()> {
@@ -251,7 +236,7 @@ async fn drop_object(work: &mut ImportTransaction, sql: &str) -> Result<()> {
 }
 
 /// Whether the statement that drops an imported object can be planned.
-pub(crate) fn exists(work: &ImportTransaction, definition: &Definition) -> Result<bool> {
+fn exists(work: &ImportTransaction, definition: &Definition) -> Result<bool> {
     match work.statements.plan(&definition.drop) {
         Ok(_) => Ok(true),
         Err(error) if has_nothing_to_drop(error.state()) => Ok(false),
@@ -260,7 +245,7 @@ pub(crate) fn exists(work: &ImportTransaction, definition: &Definition) -> Resul
 }
 
 /// Whether planning the removal of an object has failed because there is no such object of its own.
-pub(crate) fn has_nothing_to_drop(state: SqlState) -> bool {
+fn has_nothing_to_drop(state: SqlState) -> bool {
     // It has gone with another object, whose successor may have its name.
     const GONE: [SqlState; 6] = [
         SqlState::UNDEFINED_TABLE,
@@ -306,7 +291,11 @@ pub(crate) async fn create(
         }
         match create_one(&mut work, definition, report).await {
             Ok(()) if is_known && definition.growth.is_none() => {}
-            Ok(()) => remember(&mut work, definition),
+            Ok(()) => drop(
+                work.source_mut()
+                    .imported
+                    .insert(definition.object.clone(), imported(definition)),
+            ),
             Err(failure) if is_of_definition(&failure) => {
                 report.leave_out(
                     &definition.object,

@@ -19,10 +19,9 @@ use crate::agent::Agent;
 use crate::define::{self, row_tables};
 use crate::failure::{Failure, Result};
 use crate::follow::Follower;
-use crate::keep::Questions;
 use crate::migration::Migration;
 use crate::work::ImportTransaction;
-use crate::{carry, counters, keep, load, omitted};
+use crate::{carry, counters, load, omitted, protection};
 
 /// Whether a source's write fence is closed during its import, so that no stream is needed.
 pub(crate) fn is_fenced(source: &Source) -> bool {
@@ -53,13 +52,7 @@ impl Migration {
     pub(crate) async fn import(&mut self) -> Result<()> {
         let imported = Box::pin(self.import_all()).await;
         self.doubts.types |= matches!(&imported, Err(Failure::Source(SourceError::Outdated(tables, _))) if !tables.is_empty());
-        match imported {
-            Ok(()) => {
-                self.questions = Questions::default();
-                Ok(())
-            }
-            Err(failure) => Err(self.questions.explain(failure, &*self.site.schema()?)),
-        }
+        imported
     }
 
     async fn import_all(&mut self) -> Result<()> {
@@ -119,6 +112,7 @@ impl Migration {
         .await?;
         compare(&work, source.phase, &definitions, &mut report)?;
         counters::take_from_source(&mut work, &agent).await?;
+        report.notes.extend(self.dropped.notes());
         self.show_report(report);
         if !is_fenced(&source) {
             work.source_mut().phase = Phase::Following;
@@ -144,34 +138,34 @@ impl Migration {
         let before = work.schema();
         // A PostgreSQL source has the grants and policies itself.
         let restores = self.agent()?.0.engine() != EngineKind::Postgres;
-        work.is_indivisible = restores && keep::has_additions(&before);
+        // After a commit in between, nothing would tell which tables had row security.
+        work.is_indivisible = restores && protection::has_row_security(&before);
         define::adopt_locale(&mut work, &self.site, definitions).await?;
         define::adopt_citext(&mut work, definitions).await?;
         let mut stale = &self.doubts.tables | &work.progress.unloaded;
         if work.progress.position.is_none() {
             stale = row_tables(&work.schema());
         }
-        stale = define::drop_outdated(&mut work, definitions, stale).await?;
-        let emptied =
-            keep::empty_unchanged(&mut work, definitions, &self.questions, &mut stale).await?;
-        define::drop_tables(&mut work, &stale).await?;
-        let loaded = &row_tables(&work.schema()) - &emptied;
+        define::drop_outdated(&mut work, definitions, stale).await?;
+        let loaded = row_tables(&work.schema());
         if loaded.is_empty() {
             work.progress.position = None;
         }
         // If this is interrupted, it must be known that the new tables have no rows.
         let position = work.progress.position.take();
-        work = if restores {
-            Box::pin(self.create_and_restore(work, (&before, definitions), report)).await?
-        } else {
-            define::create(work, &definitions.before_rows, report).await?
-        };
+        work = define::create(work, &definitions.before_rows, report).await?;
         report
             .notes
             .extend(define::altered_citext(&work.schema(), 0, definitions));
         work.progress.position = position;
         work.progress.unloaded = &row_tables(&work.schema()) - &loaded;
         define::expect_tables(&work, definitions, report)?;
+        if restores {
+            for note in Box::pin(protection::restore(&mut work, &before)).await? {
+                tracing::warn!(database = self.site.cluster.log.database(), "{note}");
+                self.dropped.insert(note);
+            }
+        }
         work.is_indivisible = false;
         omitted::record(&mut work, definitions);
         if !work.progress.unloaded.is_empty()
@@ -184,30 +178,6 @@ impl Migration {
             work.source_mut().verification = None;
         }
         work.checkpoint().await
-    }
-
-    /// Creates the tables of a MySQL or SQLite source, with what only pyql has had of them.
-    async fn create_and_restore(
-        &mut self,
-        mut work: ImportTransaction,
-        (before, definitions): (&Arc<Schema>, &Definitions),
-        report: &mut Report,
-    ) -> Result<ImportTransaction> {
-        let mut tables = definitions.before_rows.clone();
-        tables.retain(|definition| !keep::types::is_rule(definition));
-        work = define::create(work, &tables, report).await?;
-        define::expect_tables(&work, definitions, report)?;
-        let losses = keep::types::restore(&mut work, before, &self.questions).await?;
-        let rules = keep::types::fitting_rules(&work, definitions);
-        work = define::create(work, &rules, report).await?;
-        keep::restore(
-            &mut work,
-            (before, definitions),
-            &mut self.questions,
-            losses,
-        )
-        .await?;
-        Ok(work)
     }
 
     async fn copy_streamed(

@@ -8,8 +8,20 @@ use pyql_engine::source::message::Position;
 
 /// Checks a change of the phase and of the number that fences steps in the source.
 pub(crate) fn check_transition((from, old): (Phase, u64), (to, new): (Phase, u64)) -> Result<()> {
+    use Phase::{CuttingBack, CuttingOver, Following, HandedOver, Importing, Serving, Standby};
+    // The log entry that makes the source a replica decides a cutover. It can arrive after the driver
+    // has given up, so `Serving` can follow each phase in which the source accepts writes.
+    let successors: &[Phase] = match from {
+        Importing => &[Following, Standby, Serving],
+        Following => &[Importing, CuttingOver, Serving],
+        Standby => &[Importing, Serving],
+        CuttingOver => &[Following, Serving],
+        Serving => &[CuttingBack],
+        CuttingBack => &[Following, Importing, Standby, Serving],
+        HandedOver => &[],
+    };
     invariant!(
-        from.may_become(to),
+        from == to || successors.contains(&to),
         "a move goes from phase {from:?} to {to:?}"
     )?;
     invariant!(

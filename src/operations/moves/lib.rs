@@ -8,15 +8,13 @@
 //!
 //! The modules, from the driver down to its helpers:
 //! - `driver` takes orders and chooses the next step;
-//! - `attachment`, `cutover` and `cutback` change the phase;
-//! - [`leaving`] releases sources and mirrors, and `losses` tells from the schema what they would lack;
+//! - `attachment`, `cutover`, `cutback` and `release` change the phase, and `losses` checks a release;
 //! - `import` brings definitions and rows up to date as far as `admit` allows, and `verify` compares the rows;
-//! - `drift` follows the direct changes of a serving source's catalog, and `direct_changes` those of its rows and columns;
 //! - `arrival` imports tables into a data cluster that serves others;
 //! - `migration` is what the steps share, with `lag`;
 //! - `define` creates objects, `load` copies rows through a `pipeline`, `counters` carries sequences;
 //! - `carry` brings roles, grants, settings and the rows of materialized views;
-//! - `keep` keeps what only pyql has of a table that is imported again;
+//! - `protection` keeps the grants and the row security of a table that is created again;
 //! - `omitted` copies the generated columns that pyql cannot compute, when their source leaves;
 //! - `follow` reads the change stream, and `apply` writes its changes;
 //! - `work` is a transaction of the data cluster, `agent` calls the source, and `failure` is their error.
@@ -37,23 +35,22 @@ mod cutback;
 mod cutover;
 mod define;
 mod direct_changes;
-mod drift;
 mod driver;
 mod failure;
 mod follow;
 mod import;
 mod invariants;
-mod keep;
 mod lag;
-pub mod leaving;
 mod load;
 mod losses;
 mod migration;
 mod native;
 mod omitted;
 mod pipeline;
+mod protection;
 mod published;
 mod refill;
+mod release;
 mod role_names;
 mod sqlite_source;
 mod verify;

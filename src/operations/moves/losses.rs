@@ -3,14 +3,95 @@
 //! The schema tells which objects an engine cannot have at all. For the tables, the mirror itself is
 //! asked: it rehearses its release.
 
+use std::time::Duration;
+
 use pyql_catalog::collation::Definition;
-use pyql_catalog::consent::{COLUMNS, MISSING_OBJECTS};
+use pyql_catalog::consent::{Consent, MISSING_OBJECTS};
 use pyql_catalog::generated::{assigning_routine, repeats_primary_key};
+use pyql_catalog::privilege::Role;
 use pyql_catalog::schema::{Column, Schema, Table};
-use pyql_catalog::{EngineKind, Replica};
+use pyql_catalog::source::Source;
+use pyql_catalog::{EngineKind, Replica, ReplicaState};
 use pyql_engine::release::Losses;
 use pyql_expression::function::large_object;
 use pyql_source::layout::MYSQL_COLUMNS_MAX;
+use pyql_types::id::Index;
+
+use crate::agent::Agent;
+use crate::cutover::refuse_unaccepted;
+use crate::failure::{Failure, Result};
+use crate::migration::Migration;
+
+/// The time that a mirror gets to apply the writes that it has missed during a rehearsal, and the
+/// interval of looks.
+const CATCH_UP_MAX: Duration = Duration::from_secs(600);
+const CATCH_UP_POLL: Duration = Duration::from_millis(50);
+
+impl Migration {
+    /// All that a mirror in sync would lack after its release. Fails if the release would.
+    pub(crate) async fn losses_of(&self, mirror: &Replica) -> Result<Losses> {
+        let cluster = &self.site.cluster;
+        let mut losses = known_losses(&*self.site.schema()?, mirror.engine);
+        let handle = cluster.replicas.handle(mirror.id);
+        let handle = handle.ok_or_else(|| Failure::refused("the database is not in sync"))?;
+        self.show_activity(Some("rehearsing the release"));
+        let rehearsed = Agent(handle.endpoint.clone()).rehearse_release().await;
+        losses.extend(rehearsed.map_err(|failure| {
+            let reason = failure.reason();
+            Failure::refused(format!(
+                "nothing was changed, because the release of the mirror would fail: {reason}"
+            ))
+        })?);
+        let is_behind = |replica: Replica| {
+            matches!(
+                replica.state,
+                ReplicaState::OutOfSync | ReplicaState::CatchingUp
+            )
+        };
+        let caught_up = async {
+            while cluster.replicas.replica(mirror.id).is_some_and(is_behind) {
+                cluster.runtime.sleep(CATCH_UP_POLL).await;
+            }
+        };
+        // The caller checks the state again.
+        let _ = cluster.runtime.timeout(CATCH_UP_MAX, caught_up).await;
+        Ok(losses)
+    }
+
+    /// Closes a data cluster without a source for writes. `rehearsed` was its last write before the mirrors
+    /// told their losses. A later write can add to those, so the mirrors are then asked again, and their
+    /// losses are returned. Opens the data cluster again if `consent` does not cover them.
+    pub(crate) async fn close_for(
+        &self,
+        closed: Source,
+        mirrors: &[&Replica],
+        rehearsed: Index,
+        consent: &Consent,
+    ) -> Result<Vec<Losses>> {
+        let cluster = &self.site.cluster;
+        let applied = *cluster.log.applied().borrow();
+        let was_idle = cluster.definition()?.last_write == rehearsed;
+        self.set_source(Some(closed)).await?;
+        if was_idle && cluster.definition()?.last_write.0 == applied.0 + 1 {
+            return Ok(Vec::new());
+        }
+        let checked = async {
+            let mut all = Vec::new();
+            for mirror in mirrors {
+                let losses = self.losses_of(mirror).await?;
+                let unaccepted = consent.missing(losses.findings.clone());
+                refuse_unaccepted("after the latest writes, the release", &unaccepted)?;
+                all.push(losses);
+            }
+            Ok(all)
+        };
+        let checked: Result<_> = checked.await;
+        if checked.is_err() {
+            self.set_source(None).await?;
+        }
+        checked
+    }
+}
 
 /// What the schema alone tells about the losses of a released mirror.
 pub fn known_losses(schema: &Schema, engine: EngineKind) -> Losses {
@@ -96,48 +177,40 @@ fn keys_with_case(schema: &Schema, table: &Table) -> Vec<String> {
 }
 
 /// Names what a MySQL or SQLite source lacks of the tables that it has not adopted, once it has left.
-pub(crate) fn left_out_of_source(schema: &Schema, source: &Replica) -> Losses {
+pub(crate) fn left_out_of_source(schema: &Schema, source: &Replica) -> Vec<String> {
     let is_managed =
         |id| source.engine != EngineKind::Postgres && schema.is_managed_in(source.endpoint, id);
-    let mut losses = Losses::default();
-    let logged = schema.source_in(source.endpoint);
-    if logged.is_none_or(|logged| logged.hides_all()) {
-        return losses;
-    }
+    let mut notes = Vec::new();
     for table in schema.visible_tables() {
         let name = table.flat_name();
         if is_managed(table.id) {
-            losses.note(format!(
-                "table {name} is a plain copy: it lacks its defaults, sequences, NOT NULL and other constraints, \
+            notes.push(format!(
+                "table {name} is a plain copy in the source: it lacks its defaults, sequences, NOT NULL and other constraints, \
                  and has NULL for values that the source has no type for, such as NaN"
             ));
             let mut later = table.columns.iter().skip(MYSQL_COLUMNS_MAX);
             if source.engine == EngineKind::Mysql
                 && let Some(first) = later.find(|column| !column.hidden)
             {
-                let text = format!(
-                    "the columns of table {name} from {} on are missing, with their values",
+                notes.push(format!(
+                    "the source lacks the columns of table {name} from {} on, with their values",
                     first.name
-                );
-                losses.add(COLUMNS, &name, text);
+                ));
             }
             continue;
         }
-        for key in &table.foreign_keys {
-            if is_managed(key.parent) {
-                losses.note(format!(
-                    "foreign key {} of table {name} is missing",
-                    key.name
-                ));
-            }
-        }
+        let keys = table
+            .foreign_keys
+            .iter()
+            .filter(|key| is_managed(key.parent));
+        notes.extend(
+            keys.map(|key| format!("the source lacks foreign key {} of table {name}", key.name)),
+        );
     }
     if source.engine == EngineKind::Sqlite {
-        for text in crate::differences_in_sqlite(schema, source.endpoint) {
-            losses.note(text);
-        }
+        notes.extend(crate::differences_in_sqlite(schema, source.endpoint));
     }
-    losses
+    notes
 }
 
 fn changes_in_postgres(schema: &Schema) -> Vec<String> {
@@ -158,8 +231,17 @@ fn changes_in_postgres(schema: &Schema) -> Vec<String> {
         }
         if let Some(routine) = assigning_routine(schema, table.id) {
             notices.push(format!(
-                "function {} makes the source's automatic assignments in table {name}. The checks on_update_current_timestamp_… and trim_scale_… mark their columns",
+                "function {} makes the source's automatic assignments in table {name}, now also in cascades. Edit it when you rename or drop a column that it names",
                 routine.name
+            ));
+        }
+        let policies = &schema.privileges_of(table.id.0).policies;
+        let has_roles = schema
+            .sources()
+            .any(|own| !own.carried.role_names.is_empty());
+        if !has_roles && policies.iter().any(|policy| policy.roles != [Role::Public]) {
+            notices.push(format!(
+                "the policies of table {name} are left out, since they name roles"
             ));
         }
     }

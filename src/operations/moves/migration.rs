@@ -22,8 +22,8 @@ use crate::agent::Agent;
 use crate::counters;
 use crate::failure::{Failure, Result};
 use crate::follow::Follower;
-use crate::keep::Questions;
 use crate::lag::{Heartbeat, Lag};
+use crate::protection::DroppedNotes;
 use crate::work::{ImportTransaction, MoveContext};
 
 /// The shortest interval at which the source's definitions and its lag are looked at.
@@ -49,7 +49,8 @@ pub(crate) struct Migration {
     pub(crate) known: Option<Arc<Definitions>>,
     /// Their report, with what the data cluster has refused.
     pub(crate) report: Report,
-    pub(crate) questions: Questions,
+    /// The notes that name the policies and views which the imports of this term have dropped.
+    pub(crate) dropped: DroppedNotes,
     pub(crate) doubts: Doubts,
     pub(crate) follower: Option<Follower>,
     /// Shared with the driver, which shows it while a step runs.
@@ -75,7 +76,7 @@ impl Migration {
             manager,
             known: None,
             report: Report::default(),
-            questions: Questions::default(),
+            dropped: DroppedNotes::default(),
             doubts: Doubts::default(),
             follower: None,
             lag: Arc::default(),
@@ -108,12 +109,13 @@ impl Migration {
         Ok(Agent(self.handle()?.endpoint.clone()))
     }
 
-    /// The state of the replica in a source; `None` if it was removed or released.
+    /// The state of the replica in a source; `None` if it was removed.
     pub(crate) fn replica_state(&self, source: &Source) -> Result<Option<ReplicaState>> {
         let definition = self.site.cluster.definition()?;
-        let replica = pyql_manager::joining::known_replica(&definition, source.database);
-        let state = replica.map(|replica| replica.state);
-        Ok(state.filter(|state| *state != ReplicaState::Released))
+        Ok(
+            pyql_manager::joining::known_replica(&definition, source.database)
+                .map(|replica| replica.state),
+        )
     }
 
     /// Waits for a source that is catching up. Returns whether it is in sync.

@@ -7,10 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use pyql_catalog::ReplicaState;
-use pyql_catalog::consent::MISSING_OBJECTS;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::source::{OmittedColumn, Phase, Source};
-use pyql_engine::release::Losses;
 use pyql_engine::source::message::{SnapshotRequest, SourceError};
 use pyql_introspection::definitions::Definitions;
 use pyql_source::import::applied;
@@ -79,18 +77,18 @@ fn additions(source: &Source, schema: &Schema) -> Vec<Addition> {
 }
 
 /// Says that the columns of a source stay behind.
-pub(crate) fn lost(source: &Source, schema: &Schema) -> Losses {
-    let mut losses = Losses::default();
-    for addition in additions(source, schema) {
-        addition.lose("the source is not in sync", &mut losses);
-    }
-    losses
+pub(crate) fn lost(source: &Source, schema: &Schema) -> Vec<String> {
+    let all = additions(source, schema).into_iter();
+    all.map(|own| own.lost("the source is not in sync"))
+        .collect()
 }
 
 impl Addition {
-    fn lose(&self, reason: &str, losses: &mut Losses) {
-        let text = format!("pyql does not get {}, since {reason}", self.object);
-        losses.add(MISSING_OBJECTS, "", text);
+    fn lost(&self, reason: &str) -> String {
+        format!(
+            "warning: only the source has {}, since {reason}",
+            self.object
+        )
     }
 }
 
@@ -100,7 +98,6 @@ impl Migration {
     pub(crate) async fn copy_omitted(
         &mut self,
         notices: &mut Vec<String>,
-        losses: &mut Losses,
     ) -> Result<Option<ImportTransaction>> {
         let schema = self.site.schema()?;
         let mut all = additions(&*self.site.source()?, &schema);
@@ -132,9 +129,8 @@ impl Migration {
                 }
             }
             // Another program has dropped such a column.
-            for failed in all.extract_if(.., |own| own.statements.is_empty()) {
-                failed.lose(&reason, losses);
-            }
+            let failed = all.extract_if(.., |own| own.statements.is_empty());
+            notices.extend(failed.map(|own| own.lost(&reason)));
         }
         Ok(None)
     }

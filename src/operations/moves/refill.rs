@@ -33,9 +33,7 @@ impl Migration {
 
     /// Refills a quarantined source if it is empty and its agent has the flag for that.
     pub(crate) async fn refill_if_allowed(&self) -> Result<()> {
-        let permits = self.site.cluster.replicas.permits();
         if self.replica_state(&*self.site.source()?)? == Some(ReplicaState::Quarantined)
-            && permits.check_upgraded(&*self.handle()?).await.is_ok()
             && let Some(notes) = self.prepare_refill(false).await?
         {
             tracing::warn!(

@@ -102,16 +102,13 @@ impl Identities {
         let known = logged.or(joined).or(first.map(|uuid| (Shard::FIRST, uuid)));
         let (former, uuid) = known.unwrap_or((Shard::FIRST, runtime.random_uuid()));
         database.check_login().await?;
-        refuse_namesake(&wanted.location, config, runtime).await?;
-        let is_new = known.is_none() && !wanted.is_released;
-        shield_other_users(&wanted.location, is_new, &config.consent, runtime).await?;
+        shield_other_users(&wanted.location, &config.consent, runtime).await?;
         database.identify(for_first(former, uuid)).await?;
         let (mut connection, is_mirror) = connect(&wanted.location, runtime).await?;
         let connection = &mut *connection;
-        if is_new && !is_mirror {
+        if known.is_none() && !is_mirror && !wanted.is_released {
             refuse_reserved(connection).await?;
         }
-        connection.trust(&config.consent).await.map_err(unread)?;
         let held = shard_tables::read(connection).await.map_err(unread)?;
         let stored = shard_tables::identity(connection, former)
             .await
@@ -270,24 +267,9 @@ async fn connect(
     Ok((connection, mirrored.is_some()))
 }
 
-/// Fails if another database has taken the name of one that pyql has created.
-async fn refuse_namesake(
-    location: &DatabaseLocation,
-    config: &Config,
-    runtime: &Runtime,
-) -> Result<()> {
-    if let Some(identity) = &config.options.created {
-        let mut database = location.user_database()?;
-        database.expect_created(identity);
-        database.source().connect(runtime).await.map_err(unread)?;
-    }
-    Ok(())
-}
-
 /// Must precede pyql's first table in a database. Fails without the consent that this needs.
 async fn shield_other_users(
     location: &DatabaseLocation,
-    is_new: bool,
     consent: &Consent,
     runtime: &Runtime,
 ) -> Result<()> {
@@ -296,10 +278,7 @@ async fn shield_other_users(
         return Ok(());
     }
     let mut connection = database.source().connect(runtime).await.map_err(unread)?;
-    let mut findings = connection.first_table_findings().await.map_err(unread)?;
-    if is_new {
-        findings.extend(connection.foreign_schemas().await.map_err(unread)?);
-    }
+    let findings = connection.first_table_findings().await.map_err(unread)?;
     let missing = consent.missing(findings);
     if missing.is_empty() {
         return connection.shield_other_users().await.map_err(unread);

@@ -32,7 +32,6 @@ mod two_phase;
 mod user_database;
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -232,18 +231,15 @@ impl RunningAgent {
         self.served[0].identity.uuid
     }
 
-    /// The replica in each of its databases.
-    pub fn replicas(&self) -> Vec<Arc<AgentReplica>> {
-        let all = self.served.iter();
-        all.map(|served| served.replica.clone()).collect()
-    }
-
-    /// Ends the pairing with a cluster, after all databases were released without asking a node.
-    pub async fn end_pairing(&self) {
+    /// Makes the tables of a replica ordinary ones and ends the pairing, without asking a node.
+    #[boxed_async]
+    pub async fn release(&self) -> Result<()> {
         for served in &self.served {
+            served.replica.release().await?;
             served.replica.take_release();
         }
         self.served[0].access.pairing.end().await;
+        Ok(())
     }
 
     /// Waits for clients to finish, and ends.
@@ -339,7 +335,10 @@ async fn open_all(
             ))
             .hint(hint));
         }
-        let directory = replica_directory(&config.data, position);
+        let directory = match position {
+            0 => config.data.join("replica"),
+            _ => config.data.join(format!("replica-{position}")),
+        };
         let shard = wanted.location.shard(identity.shard)?;
         let replica =
             AgentReplica::start(runtime, shard, uuid, directory, config.options.clone()).await?;
@@ -482,19 +481,6 @@ async fn check(State(served): State<Arc<ServedDatabase>>, _: Local) -> Result<Re
         messages.push(format!("database {} is {found}", database.name));
     }
     Ok(ok(&json!({"result": messages, "jobs": []})))
-}
-
-/// The directory of one of an agent's databases, by its position among them.
-fn replica_directory(data: &Path, position: usize) -> PathBuf {
-    match position {
-        0 => data.join("replica"),
-        _ => data.join(format!("replica-{position}")),
-    }
-}
-
-/// The directory with the rows that repairs have overwritten in an agent's first database.
-pub fn saved_rows_directory(data: &Path) -> PathBuf {
-    replica_directory(data, 0).join(pyql_local_endpoint::SAVED_ROWS_DIRECTORY)
 }
 
 #[cfg(test)]

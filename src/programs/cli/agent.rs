@@ -395,7 +395,6 @@ impl Agent {
                 trusts_functions: self.trust_functions,
                 approvals: self.approvals.approvals(),
                 retained_bytes_max: self.retained_max as u64,
-                created: None,
             },
         };
         config.refuse_redirected(&runtime)?;
@@ -410,9 +409,8 @@ impl Agent {
         }
         let agent = RunningAgent::start(config, &runtime).await?;
         if self.release {
-            let consent = Consent::new(self.cluster.accept.clone());
-            crate::offline_exit::release_served(agent.replicas(), &consent).await?;
-            agent.end_pairing().await;
+            agent.release().await?;
+            print("The tables were released.\n");
             crate::release::print_notes_without_log();
         }
         let address = agent.http;

@@ -20,7 +20,6 @@ mod logging;
 mod manual;
 mod moving;
 mod node;
-mod offline_exit;
 mod original;
 mod pool;
 mod proxy;

@@ -87,13 +87,7 @@ enum Step {
     Repair,
     /// Detaches the source, which becomes an ordinary database again. pyql keeps its copy
     #[command(after_help = example("remove"))]
-    Remove {
-        /// Accepts that the source or pyql lacks something. Give the name that the error shows in brackets,
-        /// such as missing-writes. Repeat the flag for more names
-        #[arg(long, value_name = "NAME", value_delimiter = ',')]
-        #[serde(skip_serializing_if = "Vec::is_empty")]
-        accept: Vec<String>,
-    },
+    Remove,
     /// Releases the tables to an external replica, and makes the pyql database read-only
     #[command(after_help = example("hand-over 7"))]
     HandOver {
@@ -169,7 +163,7 @@ impl Step {
             Step::Verify
             | Step::Cutover { .. }
             | Step::Cutback { discard: false }
-            | Step::Remove { .. }
+            | Step::Remove
             | Step::Reopen
             | Step::HandOver { .. } => return None,
         };
@@ -383,9 +377,6 @@ fn next(state: &Json) -> &'static str {
     let source = &state["source"];
     let is_in_sync = list(&state["databases"])
         .any(|database| database["is_source"] == true && database["state"] == "in_sync");
-    if list(&state["databases"]).any(|database| database["state"] == "ahead") {
-        return "a database has writes that pyql's log lacks. `pyql doctor` says how to keep them.";
-    }
     match (source["phase"].as_str(), source["verified"][1].as_u64()) {
         (None, _) if list(&state["databases"]).next().is_some() => {
             "nothing, or `hand-over REPLICA` to go on without pyql."
@@ -408,7 +399,8 @@ fn next(state: &Json) -> &'static str {
         }
         (Some("handed over"), _) => {
             "point the application at that database. Once it works there, drop the pyql database. \
-             If a failed hand-over has left it refusing writes, repeat that, or go on with pyql after `reopen`."
+             If a failed hand-over has left it refusing writes, stop its agent, and run `pyql release --force --db URL`; \
+             or go on with pyql after `reopen`."
         }
         _ if !source["error"].is_null() => {
             "fix the error above; the step is retried. `remove` abandons it."

@@ -20,8 +20,8 @@ What this may cost:
 - Writes that only the lost nodes had are gone, even if they were acknowledged.
   Sequences may return their values again.
 - Writes whose clients got no answer, or 08007, may take effect.
-- If a database continues from this node's replica, a mirror with later writes is overwritten. The rows
-  in which it differs are kept first (SELECT * FROM pyql.differences). To keep all of it, back it up now.
+- An external replica that has later writes than this node is overwritten. The rows in which it
+  differs are kept first (SELECT * FROM pyql.differences). To keep all of it, back it up now.
 ";
 
 const CLUSTER_COSTS: &str = "\
@@ -176,8 +176,8 @@ fn explained(source: RecoverySource) -> &'static str {
              and any damage to its rows remains"
         }
         RecoverySource::Joined => {
-            "continues from its external replicas. If one has later writes than this node, it keeps \
-             them, the database stops, and pyql doctor says how to go on with these writes"
+            "continues from its external replicas. If all are ahead of the log, it is not served: \
+             drop the database (the replicas keep their tables), then import one replica again"
         }
         RecoverySource::Elsewhere => {
             "CANNOT BE SERVED: none of its nodes answers. If one exists, start it before the recovery"

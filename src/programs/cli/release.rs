@@ -101,7 +101,7 @@ pub(super) struct Release {
     /// Accepts that the pyql database is dropped if the nodes have no copy of its rows. Otherwise it stays, read-only
     #[arg(long, help_heading = "A running cluster")]
     drop_database: bool,
-    /// Accepts that a released database lacks something. Give the name that the error shows in
+    /// Accepts that a mirror lacks something that no source has. Give the name that the error shows in
     /// brackets, such as primary-key:pages. Repeat the flag for more names
     #[arg(long, env = "PYQL_ACCEPT", value_name = "NAME", value_delimiter = ',')]
     accept: Vec<String>,

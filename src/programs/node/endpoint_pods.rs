@@ -59,7 +59,7 @@ async fn remove_if_surplus(
     // Waiting for the agent takes seconds, in which the StatefulSet may have grown.
     if pod.is_surplus(runtime).await? && is_gone.await && pod.is_surplus(runtime).await? {
         let joins = &services.manager()?.joins;
-        joins.remove_fenced(replica.id).await?;
+        joins.remove_keeping_tables(replica.id).await?;
         tracing::info!(
             cluster = %cluster.id,
             address = agent.address,

@@ -118,20 +118,6 @@ pub async fn stopped_state(
     found.map(Some)
 }
 
-/// Reads the id and the catalog of a stopped node; `None` if the directory has no node that could start.
-/// The caller must have locked the directory.
-pub async fn stopped_catalog(
-    data: &Path,
-    runtime: &Runtime,
-) -> Result<Option<(NodeId, Arc<Catalog>)>> {
-    let group_file = GroupFile::read(runtime, data)?;
-    let Some(usable) = group_file.filter(|file| file.obstacle(runtime, data).is_none()) else {
-        return Ok(None);
-    };
-    let state = stopped_state(data, None, runtime).await?;
-    Ok(state.map(|state| (usable.id, state.catalog)))
-}
-
 /// Returns the REST addresses of the other nodes that answer the stopped node in a directory.
 pub async fn running_nodes(
     data: &Path,

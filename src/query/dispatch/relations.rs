@@ -12,7 +12,7 @@ use pyql_expression::visit::is_volatile_query;
 use pyql_plan::statement::Statement;
 use pyql_plan::{Derived, Plan};
 use pyql_replication::cluster::DataCluster;
-use pyql_system_views::{CatalogView, ConfigurationTable, System};
+use pyql_system_views::{CatalogView, System};
 use pyql_transaction::error::StatementError;
 
 use super::Dispatch;
@@ -122,7 +122,6 @@ impl Dispatch<'_> {
             schema: call.schema.clone(),
             system: self.node.system().schema().clone(),
             system_tables: self.node.system().tables().clone(),
-            configuration_tables: ConfigurationTable::listed(&call.schema, &call.context).into(),
             user: call.user.clone(),
             context: call.context.clone(),
             live: self.node.live_state(cluster, call),

@@ -8,17 +8,17 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::consent::{Consent, END_NATIVE_MODE};
+use pyql_catalog::consent::END_NATIVE_MODE;
 use pyql_catalog::source::{CutoverOptions, Phase};
-use pyql_catalog::{ClusterState, ReplicaState, User};
+use pyql_catalog::{ClusterState, User};
 use pyql_endpoint::message::DatabaseDescription;
 use pyql_endpoint::rows_of_another;
-use pyql_manager::consent::AgentFlags;
+use pyql_manager::consent::Consent;
 use pyql_manager::joining::{Applicant, has_table, known_replica, new_tables};
 use pyql_manager::source::{Attachment, NO_STREAM, Order};
 use pyql_manager::{ClusterManager, GroupServices};
 use pyql_transaction::error::cancelled;
-use pyql_types::id::{ReplicaId, UserId};
+use pyql_types::id::UserId;
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -36,7 +36,7 @@ pub struct JoinOptions {
     /// Whether the database stays the writer after its import.
     pub follow: bool,
     /// What the owner accepts for the cutover. For a mirror, it can accept the end of native mode.
-    pub consent: Consent,
+    pub consent: pyql_catalog::consent::Consent,
     /// Whether a database without tables becomes the source, too, and not a mirror.
     pub imports_empty: bool,
     /// Ends the import, and gives the database back.
@@ -55,7 +55,7 @@ pub struct StartFlags {
 }
 
 impl JoinOptions {
-    fn consent(&self, account: UserId, found: &DatabaseDescription) -> Option<AgentFlags> {
+    fn consent(&self, account: UserId, found: &DatabaseDescription) -> Option<Consent> {
         let start = self.start.as_ref()?;
         let replace = self.applicant.replace;
         let tables = self.tables.as_ref();
@@ -67,7 +67,7 @@ impl JoinOptions {
             self.follow,
             tables.map_or("\0".to_owned(), |names| names.join(","))
         );
-        Some(AgentFlags {
+        Some(Consent {
             user: account,
             flags: xxh3_64(flags.as_bytes()),
             replace,
@@ -95,11 +95,6 @@ pub fn join<'a>(
         let _turn = joins.begin_join(user.id)?;
         let _lead = services.group.pin_leadership();
         let found = examine(manager, cluster, applicant).await?;
-        if let Some(replica) = known_replica(cluster, found.database)
-            && replica.state == ReplicaState::Released
-        {
-            return return_released(manager, cluster, applicant, &found, replica.id).await;
-        }
         let codes = joining
             .start
             .as_ref()
@@ -130,26 +125,6 @@ pub fn join<'a>(
         }
         joined
     })
-}
-
-/// Answers the agent of a database whose release is decided, and was interrupted.
-async fn return_released(
-    manager: &ClusterManager,
-    cluster: &ClusterState,
-    applicant: &Applicant,
-    found: &DatabaseDescription,
-    replica: ReplicaId,
-) -> Result<Vec<String>> {
-    if found.cluster.or(found.source_of).is_none() {
-        manager.joins.remove_fenced(replica).await?;
-        let message = "the database's release was just completed: ask again";
-        return Err(Error::unavailable(message));
-    }
-    // The leader needs the agent's address in order to complete the release.
-    manager.joins.add_agent(cluster, applicant, found).await?;
-    Ok(vec![format!(
-        "the database is being released. If replica {replica} stays in that state, run `pyql replicas remove` again"
-    )])
 }
 
 /// Whether the database is a replica of the data cluster already, and brings no more tables. Such
@@ -214,7 +189,10 @@ async fn admit(
         let Some(attached) = joining.cancel.run_until_cancelled(ordered).await else {
             if is_new {
                 // This fails if the database has not become a source.
-                let _ = manager.source.order(Order::UndoJoin(found.database)).await;
+                let _ = manager
+                    .source
+                    .order(Order::Detach(Some(found.database)))
+                    .await;
             }
             return Err(cancelled());
         };
@@ -353,7 +331,7 @@ async fn await_import(
             None
         };
         if is_new && source.hides_all() && (error.is_some() || cancel.is_cancelled()) {
-            manager.source.order(Order::UndoJoin(database)).await?;
+            manager.source.order(Order::Detach(Some(database))).await?;
             let failed = |reason| {
                 Error::new(
                     SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
@@ -381,21 +359,22 @@ async fn await_import(
     }
 }
 
-/// Removes a database from the data cluster, unless it would lose something that `accepted` does not
-/// cover. Returns notes on what is left to do.
+/// Removes a database from the data cluster. Returns notes on what is left to do.
 pub fn remove<'a>(
     services: &'a Arc<GroupServices>,
     cluster: &'a ClusterState,
     database: uuid::Uuid,
-    accepted: Consent,
 ) -> BoxFuture<'a, Result<Vec<String>>> {
     Box::pin(async move {
-        let order = if cluster.schema.is_source(database) {
-            Order::RemoveSource(Some(database), accepted)
-        } else {
-            Order::RemoveMirror(database, accepted)
-        };
-        let _lead = services.group.pin_leadership();
-        services.manager()?.source.order(order).await
+        let manager = services.manager()?;
+        if cluster.schema.source_in(database).is_some() {
+            return manager.source.order(Order::Detach(Some(database))).await;
+        }
+        manager.joins.remove_endpoint(cluster, database).await?;
+        // The owner goes on with pyql, so the owner's password is still needed only there.
+        let catalog = services.catalog();
+        let owner = catalog.cluster(cluster.id).map(|entry| entry.owner);
+        let is_owner = |user: &User| Some(user.id) == owner;
+        Ok(catalog.only_in_pyql(cluster.id, &cluster.schema, None, is_owner))
     })
 }

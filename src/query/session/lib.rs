@@ -57,7 +57,7 @@ pub use pyql_system_views::work::ClientInfo;
 pub use activity::ActivityReporter;
 pub use activity::audit::LOGGED_STATEMENTS;
 pub use activity::trace::SPANS;
-pub use admin::defaults::{carried_default, checked_default, restored_default};
+pub use admin::defaults::{carried_default, checked_default};
 pub use control::{Canceller, SessionControl};
 pub use coordinator::Session;
 pub use cursor::Cursors;

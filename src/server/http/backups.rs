@@ -36,10 +36,6 @@ pub(super) fn routes() -> Router {
         .route("/pyql/backups/{job}/check", post(check))
         .route("/pyql/backups/{job}/confirm", post(confirm))
         .route(
-            "/pyql/backups/{job}/write-stop",
-            post(stop_writes).delete(allow_writes),
-        )
-        .route(
             "/pyql/restore/catalog",
             get(directory).post(restore_catalog),
         )
@@ -69,25 +65,7 @@ async fn progress(http: Http, caller: RestCaller, Path(id): Path<Uuid>) -> Route
 async fn end(http: Http, caller: RestCaller, Path(id): Path<Uuid>) -> RouteResult {
     let job = http.node.backups.find(&caller.user, id).map_err(failure)?;
     job.cancel.cancel();
-    job.allow_writes();
     Ok(ok(&json!({"message": "ended"})))
-}
-
-async fn stop_writes(
-    http: Http,
-    caller: RestCaller,
-    Path(id): Path<Uuid>,
-    _: NoBody,
-) -> RouteResult {
-    let job = http.node.backups.find(&caller.user, id).map_err(failure)?;
-    job.stop_writes().await.map_err(failure)?;
-    Ok(ok(&json!(job.progress())))
-}
-
-async fn allow_writes(http: Http, caller: RestCaller, Path(id): Path<Uuid>) -> RouteResult {
-    let job = http.node.backups.find(&caller.user, id).map_err(failure)?;
-    job.allow_writes();
-    Ok(ok(&json!(job.progress())))
 }
 
 async fn read_part(
@@ -143,7 +121,7 @@ async fn restore_catalog(http: Http, Admin(user): Admin, body: BinaryBody) -> Ro
     let restore: CatalogRestore = msgpack::decode_untrusted(&body.0, &has_memory)
         .map_err(|_| Failure::error(StatusCode::BAD_REQUEST, "expected a part of a catalog"))?;
     let admin = http.admin(&user)?;
-    let notes = Box::pin(restore.run(&http.services, &admin, pyql_session::restored_default)).await;
+    let notes = Box::pin(restore.run(&http.services, &admin, pyql_session::checked_default)).await;
     Ok(ok(&json!(notes.map_err(failure)?)))
 }
 

@@ -113,7 +113,7 @@ async fn remove(
         return Err(missing());
     };
     let uuid = uuid::Uuid::parse_str(&endpoint).map_err(|_| missing())?;
-    let removed = joining::remove(&http.services, &cluster.state, uuid, Consent::default()).await;
+    let removed = joining::remove(&http.services, &cluster.state, uuid).await;
     let notes = removed.map_err(|error| match error.state() {
         SqlState::UNDEFINED_OBJECT => missing(),
         _ => Failure::request(&error),

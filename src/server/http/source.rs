@@ -37,13 +37,7 @@ enum Step {
         tables: Vec<String>,
     },
     Repair {},
-    Remove {
-        /// Names any external replica. Without it, the step removes the only source.
-        #[serde(default)]
-        endpoint: Option<uuid::Uuid>,
-        #[serde(default)]
-        accept: Vec<String>,
-    },
+    Remove {},
     Reopen {},
     HandOver {
         endpoint: uuid::Uuid,
@@ -144,7 +138,7 @@ async fn take_step(
     Path(name): Path<String>,
     body: Body,
 ) -> Result<Response, Failure> {
-    let cluster = data_cluster(&http, &caller, &name)?;
+    data_cluster(&http, &caller, &name)?;
     let step = body.parse()?;
     let order = match step {
         Step::Verify {} => Order::Verify,
@@ -153,34 +147,30 @@ async fn take_step(
         Step::Cutback { discard } => Order::Cutback { discards: discard },
         Step::Reimport { tables } => Order::Reimport(tables),
         Step::Repair {} => Order::Repair,
-        Step::Remove { endpoint, accept } => match endpoint {
-            Some(mirror) if !cluster.state.schema.is_source(mirror) => {
-                Order::RemoveMirror(mirror, Consent::new(accept))
-            }
-            source => Order::RemoveSource(source, Consent::new(accept)),
-        },
+        Step::Remove {} => Order::Detach(None),
         Step::Reopen {} => Order::Reopen,
         Step::HandOver {
             endpoint, accept, ..
-        } => Order::HandOver(endpoint, Consent::new(accept)),
+        } => Order::Release {
+            database: endpoint,
+            consent: Consent::new(accept),
+        },
         Step::Release {
             dry_run,
             force,
             accept,
             drop_database,
             ..
-        } => {
-            let options = ReleaseOptions {
-                is_dry_run: dry_run,
-                force,
-                drops_database: drop_database,
-            };
-            Order::ReleaseAll(options, Consent::new(accept))
-        }
+        } => Order::ReleaseAll(ReleaseOptions {
+            is_dry_run: dry_run,
+            force,
+            consent: Consent::new(accept),
+            drops_database: drop_database,
+        }),
     };
     // A release may drop the data cluster, and must still be answered.
     let replicas = http.manager()?.cluster.replicas.clone();
-    let _serving = matches!(order, Order::ReleaseAll(..)).then(|| replicas.hold());
+    let _serving = matches!(order, Order::ReleaseAll(_)).then(|| replicas.hold());
     let _lead = http.services.group.pin_leadership();
     let notes = http.manager()?.source.order(order).await;
     Ok(ok(

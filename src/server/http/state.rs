@@ -62,7 +62,7 @@ pub(crate) struct Health {
 impl NodeState {
     pub(crate) fn new(logins: Arc<Logins>, pg: SocketAddr) -> Arc<NodeState> {
         Arc::new(NodeState {
-            backups: Backups::new(pyql_session::restored_default),
+            backups: Backups::new(pyql_session::checked_default),
             passwords: Passwords::new(rand::random()),
             logins,
             local_key: Mutex::new(rand::random()),

@@ -370,8 +370,6 @@ pub(super) fn state_name(state: ReplicaState) -> &'static str {
         | ReplicaState::InSync
         | ReplicaState::OutOfSync
         | ReplicaState::Followed
-        | ReplicaState::Leaving
-        | ReplicaState::Released
         | ReplicaState::Quarantined => "loaded",
     }
 }

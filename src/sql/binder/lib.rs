@@ -270,6 +270,7 @@ impl<'a> Binder<'a> {
             Statement::Admin(statement) => self.admin(statement),
             Statement::Call(call, location) => self.call_statement(call, *location),
             Statement::Maintenance(statement) => self.maintenance(statement),
+            Statement::Nothing { tag } => Ok((Planned::Nothing { tag, notice: None }, Vec::new())),
             Statement::Empty => Ok((Planned::Empty, Vec::new())),
             _ => self.define(statement),
         }

@@ -206,7 +206,8 @@ impl Procedure {
             Procedure::Cutback => vec![option("discard")],
             Procedure::Verify | Procedure::CatchUp | Procedure::RepairSource => Vec::new(),
             Procedure::Reimport => vec![parameter("tables", texts, Some(Value::Null))],
-            Procedure::Remove | Procedure::HandOver => vec![endpoint, accept],
+            Procedure::Remove => vec![endpoint],
+            Procedure::HandOver => vec![endpoint, accept],
             Procedure::SetNativeMode => vec![parameter("enabled", Type::Bool, None)],
             Procedure::MapRole => vec![
                 parameter("name", Type::Text, None),

@@ -10,7 +10,6 @@
 //! It never reads the rows of a replica.
 
 mod access;
-mod configuration;
 mod connection_cache;
 mod description;
 mod information_schema;
@@ -59,7 +58,6 @@ use pyql_types::id::{ClusterId, ColumnId, NodeId, ReplicaId, TableId, UserId};
 use pyql_types::two_phase::PreparedTransaction;
 use pyql_types::{Type, Value};
 
-pub use configuration::ConfigurationTable;
 pub use read::System;
 pub use subjects::Subjects;
 pub use work::SessionView;
@@ -159,8 +157,6 @@ pub struct CatalogView {
     pub system: Arc<Schema>,
     /// The system relations, which the catalogs list beside the tables of users.
     pub system_tables: Arc<[SystemTable]>,
-    /// The tables of extensions that the catalogs list too.
-    pub configuration_tables: Arc<[ConfigurationTable]>,
     /// The user whose privileges decide which rows are visible.
     pub user: Arc<User>,
     /// The settings, time and schema of the statement.

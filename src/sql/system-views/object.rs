@@ -42,23 +42,14 @@ impl CatalogRelation<'_> {
     }
 }
 
-/// The tables of the data cluster, followed by the system relations and the tables of extensions.
+/// The tables of the data cluster, followed by the system relations.
 pub(crate) fn relations(view: &CatalogView) -> impl Iterator<Item = CatalogRelation<'_>> {
     let system = view.system_tables.iter().map(|relation| CatalogRelation {
         table: &relation.table,
         kind: relation.kind,
         owner: SYSTEM_ROLE,
     });
-    let of_extensions = view
-        .configuration_tables
-        .iter()
-        .map(|listed| CatalogRelation {
-            table: &listed.table,
-            kind: 'r',
-            owner: view.owner(),
-        });
-    let others = system.chain(of_extensions);
-    tables(view).chain(others.filter(|relation| is_wanted(view, relation.table)))
+    tables(view).chain(system.filter(|relation| is_wanted(view, relation.table)))
 }
 
 fn is_wanted(view: &CatalogView, table: &Table) -> bool {

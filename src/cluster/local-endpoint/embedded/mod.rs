@@ -440,7 +440,6 @@ impl CopyEndpoint for Embedded {
                 schema,
                 file,
                 term: None,
-                permit: None,
             })
         });
         copied.await.map_err(failed)

@@ -14,7 +14,6 @@ mod completion;
 mod counted;
 mod differences;
 mod query;
-mod saving;
 mod source;
 mod stream;
 
@@ -27,7 +26,6 @@ use counted::CountedRows;
 use futures::future::BoxFuture;
 use pyql_base::runtime::{Instant, Runtime, TaskSet};
 use pyql_catalog::SequenceValues;
-use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Server;
 use pyql_db_server::pool::ReaderPool;
@@ -55,8 +53,6 @@ use pyql_sqlite::transfer::{CopyBuilder, TransferSource};
 use pyql_types::difference::{ChangedKeys, Difference};
 use pyql_types::id::{ClusterId, Index, Term};
 use pyql_types::write::Outcome;
-pub use saving::SAVED_ROWS_DIRECTORY;
-use saving::SavedFile;
 use source::Readers;
 use tokio::sync::{Mutex, MutexGuard, oneshot};
 
@@ -574,7 +570,6 @@ impl CopyEndpoint for ServerEndpoint {
             schema: snapshot.schema.clone(),
             file,
             term: None,
-            permit: None,
         })
     }
 
@@ -588,7 +583,7 @@ impl CopyEndpoint for ServerEndpoint {
             return Err(Fault::Failed("the copy is not what it says".to_owned()));
         }
         let rows = TransferSource::open(source.file.path()).map_err(failed)?;
-        self.stream_in(Box::new(rows), source.permit, source.term, copy_progress)
+        self.stream_in(Box::new(rows), source.term, copy_progress)
             .await
     }
 
@@ -740,13 +735,11 @@ impl LocalEndpoint for ServerEndpoint {
     async fn stream_in(
         &self,
         mut reader: Box<dyn CopyReader>,
-        permit: Option<Permit>,
         term: Option<Term>,
         copy_progress: Arc<CopyProgress>,
     ) -> Result<ReplicaPosition, Fault> {
         let mut state = self.state.lock().await;
         let state = &mut *state;
-        let mut saved = SavedFile::new(&self.copies, &self.runtime);
         let copied = async {
             let writer = self.open(state).await?;
             // The tables of a copy that breaks off must be known as this data cluster's.
@@ -754,10 +747,7 @@ impl LocalEndpoint for ServerEndpoint {
                 writer.set_cluster(self.cluster).await.map_err(failed)?;
             }
             let mut rows = CountedRows::new(&mut *reader, &copy_progress);
-            writer
-                .copy_in(&mut rows, permit.as_ref(), &mut saved)
-                .await
-                .map_err(failed)?;
+            writer.copy_in(&mut rows).await.map_err(failed)?;
             writer.set_cluster(self.cluster).await.map_err(failed)
         };
         let copied = tokio::select! {
@@ -765,7 +755,6 @@ impl LocalEndpoint for ServerEndpoint {
             fault = self.gate.deposed(term) => Err(fault),
             copied = self.ahead_of_readers(copied) => copied,
         };
-        saved.report(&self.saved_rows);
         if matches!(copied, Err(Fault::StaleTerm(_))) {
             // Closing the connection takes back what is not committed.
             state.writer = None;

@@ -90,7 +90,7 @@ fn is_due(group: &GroupHandle, cluster: &DataCluster, compactor: &Compactor) -> 
             .all(|replica| !replica.location.is_remote())
 }
 
-/// Whether a replica is on its way out, or is not in sync although its node is there.
+/// Whether a replica is not in sync, other than one whose node is missing.
 fn can_repair(group: &GroupHandle, state: &ClusterState) -> bool {
     let neighbours = &group.log.node.neighbours;
     let is_away = |replica: &Replica| match replica.location {
@@ -98,7 +98,5 @@ fn can_repair(group: &GroupHandle, state: &ClusterState) -> bool {
         ReplicaLocation::Remote(_) => false,
     };
     let mut replicas = state.replicas.values();
-    replicas.any(|replica| {
-        replica.state.is_departing() || replica.state.needs_repair() && !is_away(replica)
-    })
+    replicas.any(|replica| replica.state.needs_repair() && !is_away(replica))
 }

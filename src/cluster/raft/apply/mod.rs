@@ -7,7 +7,6 @@
 
 mod catalog;
 mod idempotency;
-mod permits;
 mod prepared;
 mod recent;
 mod replicas;
@@ -157,13 +156,6 @@ impl CommandMachine {
                 self.raise_truncation_index(*truncation_index);
                 Ok(Answer::default())
             }
-            Some(Command::Absence {
-                cluster,
-                replica,
-                last,
-            }) => self
-                .set_absence(*cluster, *replica, *last)
-                .map(|()| Answer::default()),
             Some(other) => self
                 .change_replicas(index, other)
                 .map(|()| Answer::default()),

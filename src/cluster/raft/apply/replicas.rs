@@ -4,8 +4,6 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::group::Epoch;
-use pyql_catalog::life::{Decision, Departure, Event, Life, Refusal, Survivor};
-use pyql_catalog::original::SourceDefinitions;
 use pyql_catalog::placement::Assignment;
 use pyql_catalog::{ClusterState, Replica, ReplicaLocation, ReplicaState, Soundness};
 use pyql_types::id::{ClusterId, Index, NodeId, ReplicaId};
@@ -45,7 +43,11 @@ impl CommandMachine {
             } => {
                 let mut new = empty_replica(*id, *endpoint, location, index);
                 let schema = &self.cluster(*cluster)?.schema;
-                new.state = ReplicaState::at_join(schema, *endpoint);
+                new.state = if schema.is_source(*endpoint) && !schema.is_shared() {
+                    ReplicaState::Followed
+                } else {
+                    ReplicaState::New
+                };
                 if *is_imported {
                     new.weight = 0;
                 }
@@ -62,11 +64,6 @@ impl CommandMachine {
                 weight,
             } => self.set_weight(*cluster, *replica, *weight)?,
             Command::Promote { cluster, replica } => self.promote(*cluster, *replica)?,
-            Command::Depart {
-                cluster,
-                replica,
-                step,
-            } => self.depart(index, *cluster, *replica, *step)?,
             Command::RemoveReplica { cluster, replica } => {
                 self.remove_replica(*cluster, *replica)?;
             }
@@ -77,20 +74,19 @@ impl CommandMachine {
             Command::SaveDefinitions {
                 cluster,
                 definitions,
-            } => self.save_definitions(*cluster, definitions)?,
-            _ => self.change_permits(command)?,
+            } => {
+                let cluster = self.cluster_mut(*cluster).ok_or_else(no_cluster)?;
+                let stored = &mut cluster.source_definitions;
+                if stored
+                    .as_ref()
+                    .is_none_or(|own| own.version < definitions.version)
+                {
+                    *stored = Some(definitions.clone());
+                }
+            }
+            _ => return Err(Error::internal("the command changes no replica")),
         }
-        self.end_outdated_permits(command);
         self.note_definition(index);
-        Ok(())
-    }
-
-    fn save_definitions(&mut self, cluster: ClusterId, new: &Arc<SourceDefinitions>) -> Result<()> {
-        let cluster = self.cluster_mut(cluster).ok_or_else(no_cluster)?;
-        let stored = &mut cluster.source_definitions;
-        if stored.as_ref().is_none_or(|old| old.version < new.version) {
-            *stored = Some(new.clone());
-        }
         Ok(())
     }
 
@@ -129,7 +125,6 @@ impl CommandMachine {
             term: self.term,
         });
         cluster.assignment = assignment.clone();
-        cluster.absent.clear();
         let mut replicas = std::mem::take(&mut cluster.replicas);
         replicas.retain(|_, replica| !cluster.is_retiring(&replica.location));
         if let Some((id, endpoint, node)) = source {
@@ -138,54 +133,23 @@ impl CommandMachine {
             cluster.next_replica = cluster.next_replica.max(id.0.saturating_add(1));
         }
         for replica in replicas.values_mut() {
-            let survivor = match source {
-                Some((id, ..)) if id == replica.id => Survivor::This,
-                Some(_) => Survivor::Other,
-                None => Survivor::None,
-            };
-            let around = cluster.surroundings(replica);
-            if let Ok(Some(life)) = replica.life().after(Event::Recover(survivor), around) {
-                (replica.state, replica.soundness) = (life.state, life.soundness);
-            }
+            // Each is checked before it counts again.
             (replica.incarnation, replica.since) = (None, index);
-            match (survivor, replica.state) {
-                (Survivor::This, _) => replica.reason = None,
-                (Survivor::Other, ReplicaState::OutOfSync) => {
-                    replica.reason = Some("the group was recovered".to_owned());
-                }
-                _ => {}
+            replica.soundness = Soundness::Unknown;
+            if source.is_some_and(|(id, ..)| id == replica.id) {
+                (replica.state, replica.reason) = (ReplicaState::InSync, None);
+            } else if source.is_some()
+                && !matches!(
+                    replica.state,
+                    ReplicaState::Quarantined | ReplicaState::Followed
+                )
+            {
+                replica.state = ReplicaState::OutOfSync;
+                replica.reason = Some("the group was recovered".to_owned());
             }
         }
         cluster.replicas = replicas;
         Ok(())
-    }
-
-    /// The state of a replica after an event; `None` if the event removes it. Changes nothing.
-    fn life_after(&self, cluster: ClusterId, id: ReplicaId, event: Event) -> Result<Option<Life>> {
-        let cluster = self.cluster(cluster)?;
-        let replica = cluster.replicas.get(&id).ok_or_else(|| no_replica(id))?;
-        let next = replica.life().after(event, cluster.surroundings(replica));
-        next.map_err(|refusal| refusal.error(id))
-    }
-
-    /// Applies an event that the replica outlives. Returns its former state, and the replica.
-    fn advance(
-        &mut self,
-        index: Index,
-        cluster: ClusterId,
-        id: ReplicaId,
-        event: Event,
-    ) -> Result<(ReplicaState, &mut Replica)> {
-        let life = self.life_after(cluster, id, event)?;
-        let cluster = self.cluster_mut(cluster).ok_or_else(no_cluster)?;
-        let found = life.zip(cluster.replicas.get_mut(&id));
-        let (life, replica) = found.ok_or_else(|| no_replica(id))?;
-        let former = std::mem::replace(&mut replica.state, life.state);
-        replica.soundness = life.soundness;
-        if former != life.state {
-            replica.since = index;
-        }
-        Ok((former, replica))
     }
 
     fn replica(&mut self, index: Index, command: &Command) -> Result<()> {
@@ -201,18 +165,42 @@ impl CommandMachine {
         else {
             return Ok(());
         };
-        let decision = Decision::logged_as(*state, incarnation.is_some())
-            .ok_or_else(|| Error::internal("a departure has a command of its own"))?;
-        let event = Event::Decide(decision, soundness.decoded(*state, reason.as_deref()));
-        let (former, changed) = self.advance(index, *cluster, *replica, event)?;
-        if incarnation.is_some() && *incarnation != changed.incarnation {
+        let cluster = self.cluster(*cluster)?;
+        let known = cluster.replicas.get(replica);
+        let known = known.ok_or_else(|| no_replica(*replica))?;
+        // A decision about the replica may arrive after its cutback.
+        if known.state == ReplicaState::Followed && *state != ReplicaState::Followed {
+            return Err(Error::unavailable(
+                "the replica is a source that is followed",
+            ));
+        }
+        let leaves = known.state == ReplicaState::InSync && *state != ReplicaState::InSync;
+        if leaves && cluster.in_sync().count() == 1 {
+            return Err(last_in_sync(*replica));
+        }
+        if known.state != ReplicaState::InSync && *state == ReplicaState::InSync {
+            // The end of a copy's comparison names no incarnation, and may arrive too late.
+            if incarnation.is_none() {
+                return Err(Error::unavailable("the replica is no longer in sync"));
+            }
+            check_stays(cluster, &known.location)?;
+        }
+        let id = cluster.id;
+        let changed = self.cluster_mut(id);
+        let Some(changed) = changed.and_then(|cluster| cluster.replicas.get_mut(replica)) else {
+            return Ok(());
+        };
+        let is_new_incarnation = incarnation.is_some() && *incarnation != changed.incarnation;
+        if changed.state != *state || is_new_incarnation {
             changed.since = index;
         }
-        if former == ReplicaState::Quarantined && decision == Decision::TakeOut {
+        if changed.state == ReplicaState::Quarantined && *state == ReplicaState::OutOfSync {
             // An operator has started a repair: earlier divergences no longer
             // count.
             changed.diverged_at.clear();
         }
+        changed.state = *state;
+        changed.soundness = *soundness;
         changed.incarnation = incarnation.or(changed.incarnation);
         changed.reason = reason.clone();
         if let Some(at) = diverged_at {
@@ -220,39 +208,12 @@ impl CommandMachine {
             let surplus = changed.diverged_at.len().saturating_sub(DIVERGENCES_STORED);
             changed.diverged_at.drain(..surplus);
         }
-        // The leader has reached the replica, and may send it later entries.
-        if incarnation.is_some() || matches!(state, ReplicaState::Copying | ReplicaState::Followed)
-        {
-            self.set_absence(*cluster, *replica, None)?;
-        }
-        Ok(())
-    }
-
-    pub(super) fn set_absence(
-        &mut self,
-        cluster: ClusterId,
-        id: ReplicaId,
-        last: Option<Index>,
-    ) -> Result<()> {
-        let cluster = self.cluster_mut(cluster).ok_or_else(no_cluster)?;
-        let replicas = &cluster.replicas;
-        let is_kept = |other: &ReplicaId| *other != id && replicas.contains_key(other);
-        cluster.absent.retain(|other, _| is_kept(other));
-        // A followed source gets its next position from its cutover.
-        let is_fed = |replica: &Replica| replica.state != ReplicaState::Followed;
-        if let Some(last) = last
-            && replicas.get(&id).is_some_and(is_fed)
-        {
-            cluster.absent.insert(id, last);
-        }
         Ok(())
     }
 
     /// Adds an empty replica, or updates the location of the one that the endpoint has.
     fn add_replica(&mut self, cluster: ClusterId, new: Replica) -> Result<()> {
-        if self.cluster(cluster)?.is_retiring(&new.location) {
-            return Err(Refusal::Retiring.error(new.id));
-        }
+        check_stays(self.cluster(cluster)?, &new.location)?;
         let cluster = self.cluster_mut(cluster).ok_or_else(no_cluster)?;
         let mut replicas = cluster.replicas.values_mut();
         if let Some(known) = replicas.find(|replica| replica.endpoint == new.endpoint) {
@@ -275,27 +236,16 @@ impl CommandMachine {
         id: ReplicaId,
         is_alone: bool,
     ) -> Result<()> {
-        let (_, replica) = self.advance(index, cluster, id, Event::Adopt)?;
+        let cluster = self.cluster_mut(cluster).ok_or_else(no_cluster)?;
+        let replica = cluster.replicas.get_mut(&id);
+        let replica = replica.filter(|replica| replica.state == ReplicaState::Followed);
+        let replica = replica.ok_or_else(|| no_replica(id))?;
+        (replica.state, replica.since) = (ReplicaState::InSync, index);
         (replica.incarnation, replica.reason) = (None, None);
         replica.diverged_at.clear();
-        if is_alone && let Some(cluster) = self.cluster_mut(cluster) {
+        if is_alone {
             cluster.replicas.retain(|other, _| *other == id);
             cluster.no_embedded = true;
-        }
-        Ok(())
-    }
-
-    fn depart(
-        &mut self,
-        index: Index,
-        cluster: ClusterId,
-        id: ReplicaId,
-        step: Departure,
-    ) -> Result<()> {
-        let (former, replica) = self.advance(index, cluster, id, Event::Depart(step))?;
-        if former != replica.state {
-            let stays = step == Departure::Stay;
-            replica.reason = stays.then(|| "its release was called off".to_owned());
         }
         Ok(())
     }
@@ -315,13 +265,32 @@ impl CommandMachine {
     }
 
     fn remove_replica(&mut self, cluster: ClusterId, id: ReplicaId) -> Result<()> {
-        self.life_after(cluster, id, Event::Remove)?;
+        let replicas = &self.cluster(cluster)?.replicas;
+        let replica = replicas.get(&id).ok_or_else(|| no_replica(id))?;
+        let mut in_sync = replicas
+            .values()
+            .filter(|replica| replica.state == ReplicaState::InSync);
+        if replica.state == ReplicaState::InSync && in_sync.nth(1).is_none() {
+            return Err(last_in_sync(id));
+        }
         if let Some(cluster) = self.cluster_mut(cluster) {
             cluster.replicas.remove(&id);
             cluster.promoted.take_if(|promoted| *promoted == id);
         }
         Ok(())
     }
+}
+
+/// Fails with 55000 if the data cluster is leaving the node of a replica.
+fn check_stays(cluster: &ClusterState, location: &ReplicaLocation) -> Result<()> {
+    if cluster.is_retiring(location) {
+        let message = "the database is leaving the node of the replica";
+        return Err(Error::new(
+            SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+            message,
+        ));
+    }
+    Ok(())
 }
 
 /// A replica of a data cluster founded by the entry at `index`. It is in sync,
@@ -350,4 +319,11 @@ fn empty_replica(
 fn no_replica(id: ReplicaId) -> Error {
     let message = format!("replica {id} does not exist");
     Error::new(SqlState::UNDEFINED_OBJECT, message)
+}
+
+fn last_in_sync(id: ReplicaId) -> Error {
+    Error::new(
+        SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+        format!("replica {id} is the last one in sync"),
+    )
 }

@@ -142,26 +142,6 @@ fn the_last_replica_in_sync_cannot_be_removed() {
 }
 
 #[test]
-fn uncompared_copy_is_stored_as_by_the_previous_release() {
-    let mut run = Run::ready();
-    let mut admission = replica(0, ReplicaState::InSync);
-    if let Command::Replica { reason, .. } = &mut admission {
-        *reason = Some("its rows are being compared in the background".to_owned());
-    }
-    run.apply(&admission);
-    let copy = &run.cluster().replicas[&ReplicaId(0)];
-    assert_eq!(copy.soundness, pyql_catalog::Soundness::Uncompared);
-
-    let bytes = pyql_base::msgpack::encode(copy).expect("it has an encoding");
-    assert!(!String::from_utf8_lossy(&bytes).contains("soundness"));
-    let decoded: pyql_catalog::Replica = pyql_base::msgpack::decode(&bytes).expect("it is whole");
-    assert_eq!(&decoded, copy);
-
-    run.apply(&replica(0, ReplicaState::InSync));
-    assert!(!run.cluster().replicas[&ReplicaId(0)].is_uncompared());
-}
-
-#[test]
 fn a_repeated_transaction_is_reported_and_skipped() {
     let mut run = Run::ready();
     let first = write(batch(&[1, 2]));

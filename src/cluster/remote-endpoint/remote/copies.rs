@@ -91,7 +91,6 @@ impl RemoteCopies {
             schema,
             file,
             term: None,
-            permit: None,
         })
     }
 
@@ -102,14 +101,10 @@ impl RemoteCopies {
     ) -> Result<ReplicaPosition, Fault> {
         let sent = self.send(&source).await;
         *self.sent.lock() = None;
-        let head = CopyHead {
-            permit: source.permit.clone(),
-            ..sent?
-        };
         drop(source);
         match self
             .calls
-            .ask(EndpointRequest::CopyIn(head), copy_progress)
+            .ask(EndpointRequest::CopyIn(sent?), copy_progress)
             .await?
         {
             EndpointAnswer::Position(position) => Ok(position),
@@ -147,7 +142,6 @@ impl RemoteCopies {
             checksum: source.checksum,
             schema: source.schema.clone(),
             length: offset,
-            permit: None,
         };
         *self.sent.lock() = Some((source.file.path().to_owned(), head.clone()));
         Ok(head)

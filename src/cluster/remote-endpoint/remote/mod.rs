@@ -19,7 +19,6 @@ use pyql_base::error::Result;
 use pyql_base::limits::NodeLimits;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::group::Format;
-use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{Agent, EngineKind, SequenceValues};
 use pyql_endpoint::message::{
@@ -190,11 +189,11 @@ impl Remote {
             .is_ok()
     }
 
-    /// Records the permit of `--replace` in a mirror, or ends an earlier one.
+    /// Records whether a mirror may move its owner's objects aside.
     #[boxed_async]
-    pub async fn record_permit(&self, permit: Option<&Permit>) -> Result<(), Fault> {
+    pub async fn allow_replace(&self, is_allowed: bool) -> Result<(), Fault> {
         let told = self
-            .ask_source(SourceRequest::RecordPermit(permit.is_some()))
+            .ask_source(SourceRequest::AllowReplace(is_allowed))
             .await;
         told.map(drop)
             .map_err(|setback| Fault::Failed(setback.reason().to_owned()))

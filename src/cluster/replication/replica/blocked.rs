@@ -35,7 +35,7 @@ impl Sender {
         let is_last = self.is_in_sync() && !order.has_others();
         let applied = self.handle.applied();
         self.handle
-            .update(|status| status.obstacles.note_lock(applied));
+            .update(|status| status.locked_at = Some(applied));
         let Some((index, id)) = blocked else {
             // The whole database is locked, as for a backup. No client's write is in the log, and
             // new ones wait in the sequencer's queue.

@@ -299,10 +299,10 @@ impl ChunkComparer<'_> {
         let peer = |handle: Arc<ReplicaHandle>, is_in_sync: bool| {
             let replica = definition.replicas.get(&handle.id)?;
             let status = handle.status();
-            if status.lease.is_ending() {
+            if status.leaving.is_some() {
                 return None;
             }
-            let position = status.deliveries.position()?;
+            let position = status.position?;
             let incarnation = replica.incarnation;
             Some(ComparedReplica {
                 reporter: Reporter::of(&definition, replica, position.applied),

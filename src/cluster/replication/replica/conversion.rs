@@ -67,7 +67,7 @@ async fn run(replicas: &Replicas) {
 async fn convert(replicas: &Replicas, handle: &ReplicaHandle) -> Result<(), Fault> {
     let applied = handle.applied();
     let progress = Arc::<CopyProgress>::default();
-    handle.update(|status| status.repairs.begin_conversion(applied, progress.clone()));
+    handle.update(|status| status.conversion = Some((applied, progress.clone())));
     let stay_awake = async {
         loop {
             replicas.runtime.sleep(WAKE_EVERY).await;
@@ -81,6 +81,6 @@ async fn convert(replicas: &Replicas, handle: &ReplicaHandle) -> Result<(), Faul
             Err(Fault::Failed("it takes too long".to_owned()))
         }
     };
-    handle.update(|status| status.repairs.end_conversion());
+    handle.update(|status| status.conversion = None);
     converted
 }

@@ -26,7 +26,6 @@ use super::repair::Repair;
 use super::request::DeliveryBuilder;
 use super::skip::{FailureScope, Skipper};
 use super::source_first::SourceFirst;
-use super::status::Replay;
 use super::{ReplicaHandle, ReplicaStatus, Replicas};
 
 /// The interval at which an idle replica gets a delivery without entries, which
@@ -77,12 +76,12 @@ impl Sender {
         replicas.deciding_source.recall(replicas).await;
 
         while !stopped.is_cancelled() {
-            let is_held = replicas.attend_release(handle, last.as_deref()).await;
-            let busy = !is_held && self.step().await;
+            let busy = self.step().await;
             // The data cluster may have been dropped.
             last = replicas.definition().or(last);
             if replicas.replica(handle.id).is_none() {
-                return replicas.remove(handle, last.as_deref()).await;
+                let sequence_values = replicas.final_sequences(last.as_deref());
+                return replicas.remove(handle, sequence_values).await;
             }
             if busy {
                 continue;
@@ -97,7 +96,7 @@ impl Sender {
                     stopped.run_until_cancelled(replicas.confirm_lead()).await;
                 }
                 // A lease that was asked for so long ago would be over.
-                handle.update(|status| status.lease.forget_request());
+                handle.update(|status| status.lease_request = None);
                 continue;
             }
 
@@ -129,11 +128,8 @@ impl Sender {
         if replicas.log.check_leading().is_err() {
             return false;
         }
-        self.forget_position_if_stopped();
-        let is_ahead = self.handle.status.lock().rows.ahead_of().is_some();
+        let is_ahead = self.handle.status.lock().ahead_of.is_some();
         match replica.state {
-            // Whoever releases its database may be changing the tables.
-            ReplicaState::Leaving | ReplicaState::Released => false,
             _ if is_ahead => Box::pin(self.hold_ahead(&replica)).await,
             ReplicaState::InSync => self.keep_in_sync(&replica).await,
             // A quarantined replica waits for an operator. A followed source sends changes instead
@@ -178,7 +174,7 @@ impl Sender {
         }
         let more = self.deliver(&position, replica).await;
         // A delivery that failed for good has cleared the position.
-        if self.handle.position().is_some() {
+        if self.handle.status().position.is_some() {
             self.set_recovered();
             if self.lag().lags() {
                 return self.fail_permanently(LAGS.to_owned(), false).await;
@@ -189,15 +185,29 @@ impl Sender {
 
     /// Logs that a replica is in sync in its current incarnation.
     pub(super) async fn log_in_sync(&self, position: &ReplicaPosition) -> bool {
-        let Self { replicas, handle } = self;
-        let incarnation = position.incarnation;
-        let logged = replicas
+        let handle = &self.handle;
+        let incarnation = Some(position.incarnation);
+        let state = ReplicaState::InSync;
+        let is_uncompared = handle.status().row_check == super::RowCheck::Deferred
+            || self
+                .replicas
+                .replica(handle.id)
+                .is_some_and(|replica| replica.is_uncompared());
+        let reason = is_uncompared.then(|| Replica::UNCOMPARED.to_owned());
+        let logged = self
+            .replicas
             .in_sync_set()
-            .log_admitted(handle.id, incarnation)
+            .log_state(handle.id, state, incarnation, false, reason)
             .await;
         if logged {
             handle.damaged.store(false, Ordering::Relaxed);
-            handle.update(|status| status.admit(incarnation, replicas.runtime.now()));
+            handle.update(|status| {
+                status.last_synced_incarnation = incarnation;
+                status.lost = false;
+                (status.ahead, status.is_given_up) = (false, false);
+                status.awaits_unlogged_since = None;
+                status.progressed_at = Some(self.replicas.runtime.now());
+            });
         }
         logged
     }
@@ -205,7 +215,7 @@ impl Sender {
     /// The position that was last reported. If there is none, asks the replica.
     pub(super) async fn known_position(&self) -> Result<ReplicaPosition, Fault> {
         let Self { replicas, handle } = self;
-        if let Some(position) = handle.position() {
+        if let Some(position) = handle.status().position {
             return Ok(position);
         }
 
@@ -230,7 +240,6 @@ impl Sender {
             } else {
                 replicas.runtime.sleep(SILENT_TOGETHER_MAX.get()).await;
             }
-            self.outwait_first_answer().await;
         };
         let position = tokio::select! {
             biased;
@@ -239,9 +248,9 @@ impl Sender {
                 Fault::Locked { message, .. } => Fault::Unreachable(message),
                 other => other,
             }),
-            () = silence => Err(Fault::Unreachable("it is silent".to_owned())),
+            () = silence => return Err(Fault::Unreachable("it is silent".to_owned())),
         };
-        let position = Box::pin(self.unless_ahead(position)).await?;
+        let position = self.unless_ahead(position).await?;
 
         // It has lost what made it a source, and the log from its beginning would replace its tables.
         if position.applied == Index(0) && replicas.is_source(handle.id) {
@@ -253,7 +262,11 @@ impl Sender {
         self.incarnation_check().note_if_ahead(&position);
 
         // The answer to the first delivery may be lost, too.
-        handle.update(|status| status.deliveries.hear_from(&position));
+        handle.update(|status| {
+            *status
+                .heard
+                .get_or_insert((position.incarnation, position.applied))
+        });
         self.note_position(position.clone());
         Ok(position)
     }
@@ -268,7 +281,13 @@ impl Sender {
                 results.report_checksum(handle.id, position.applied, position.checksum)
             });
         }
-        handle.update(|status| status.deliveries.note_position(position, now));
+        handle.update(|status| {
+            if status.last_reported != Some(position.applied) {
+                status.progressed_at = Some(now);
+            }
+            status.last_reported = Some(position.applied);
+            status.position = Some(position);
+        });
         if self.source_first().is_first() {
             replicas.source_progress.moved.notify_waiters();
         }
@@ -322,16 +341,17 @@ impl Sender {
         // This attempt may succeed, so other senders must not count the earlier failure towards a
         // skip.
         self.handle.update(|status| {
-            status.obstacles.retry();
-            status.deliveries.begin(held_since);
+            status.poisoned = None;
+            status
+                .held_since
+                .take_if(|since| Some(*since) != held_since);
         });
 
-        let replay = (replica.state != ReplicaState::InSync).then_some(Replay {
-            to: (request.incarnation, request.upto),
-            skips_known: logged,
-        });
+        let replayed_to =
+            (replica.state != ReplicaState::InSync).then_some((request.incarnation, request.upto));
         self.deliver_with_retries(request, more, |status| {
-            status.deliveries.end(held_since, replay)
+            status.held_since = held_since;
+            (status.replayed_to, status.skips_known) = (replayed_to, logged);
         })
         .await
     }
@@ -360,7 +380,7 @@ impl Sender {
                 Ok(None) => return true,
                 Ok(Some(applied)) => {
                     // Its first request for a lease is answered at once.
-                    let has_asked = self.handle.update(|status| status.lease.is_requested());
+                    let has_asked = self.handle.update(|status| status.lease_request.is_some());
                     self.accept(request, applied);
                     self.handle.update(on_success);
                     return more || !has_asked && !replicas.idle.is_idle();
@@ -455,11 +475,11 @@ impl Sender {
             .timeout(SILENT_MAX.get(), handle.endpoint.renew(grant))
             .await;
         if let Ok(Ok(asks)) = renewed {
-            handle.update(|status| status.lease.note_request(asks));
+            handle.update(|status| status.lease_request = Some(asks));
         }
     }
 
-    pub(super) fn accept(&self, request: &Apply, mut applied: ApplyResult) {
+    pub(super) fn accept(&self, request: &Apply, applied: ApplyResult) {
         let Self { replicas, handle } = self;
         let last = request.entries.last().map(|entry| entry.index);
         let checksum = applied.position.checksum;
@@ -467,11 +487,11 @@ impl Sender {
         // Reads on followers never reach the leader, but they need leases too.
         if !applied.is_unread {
             replicas.idle.note_use();
-            handle.update(|status| status.lease.note_read(replicas.runtime.now()));
+            handle.update(|status| status.read_at = Some(replicas.runtime.now()));
         }
 
         // The outcomes come as one list. Split it by entry, where skipped transactions have none.
-        let mut outcomes = std::mem::take(&mut applied.outcomes).into_iter();
+        let mut outcomes = applied.outcomes.into_iter();
         let mut decidable = Vec::with_capacity(request.entries.len());
         for entry in &request.entries {
             let expected = match &entry.content {
@@ -501,12 +521,20 @@ impl Sender {
             }
         });
 
+        // The next delivery continues from what this one has told and heard.
         handle.update(|status| {
-            status.deliveries.note_answer(request, &applied);
-            status.lease.note_request(applied.asks);
-            if let Some(grant) = request.grant {
-                status.lease.note_received(grant.log);
+            status.lease_request = Some(applied.asks);
+            status.told_stable = request.stable;
+            status.readers = applied.readers;
+            if applied.overlaps {
+                status.overlap_streak = status.overlap_streak.saturating_add(1);
+            } else if last.is_some() {
+                status.overlap_streak = 0;
             }
+            if let Some(grant) = request.grant {
+                status.log_at_grant = grant.log;
+            }
+            status.heard = Some((applied.position.incarnation, applied.position.applied));
         });
 
         // This may have been the last replica for which some writes were waiting.
@@ -523,8 +551,7 @@ impl Sender {
             Fault::WrongPosition(position) => {
                 // Something else has moved the replica's position, so deliver
                 // from there.
-                self.handle
-                    .update(|status| status.deliveries.forget_unheard());
+                self.handle.update(|status| status.heard = None);
                 self.note_position(ReplicaPosition::clone(position));
                 false
             }
@@ -549,7 +576,7 @@ impl Sender {
             Fault::WrongPosition(position) if position.applied >= request.after => true,
             // The next step asks for the position again, and checks the new incarnation.
             Fault::Incarnation(_) => {
-                handle.update(|status| status.deliveries.forget_position());
+                handle.update(|status| status.position = None);
                 true
             }
             Fault::Poisoned {
@@ -682,10 +709,9 @@ impl Sender {
         let Self { replicas, handle } = self;
         // The position is forgotten, so that the next step asks the replica again.
         handle.update(|status| {
-            if copy {
-                status.rows.note_divergence();
-            }
-            status.deliveries.forget_position();
+            status.must_copy |= copy;
+            status.save_differences |= copy;
+            status.position = None;
         });
 
         let state = replicas.replica(handle.id).map(|replica| replica.state);
@@ -695,9 +721,10 @@ impl Sender {
             if state == Some(ReplicaState::CatchingUp) && copy && replicas.is_protected(handle) {
                 self.repair().await_owner(&reason).await;
             } else if state == Some(ReplicaState::CatchingUp) {
+                let out = ReplicaState::OutOfSync;
                 replicas
                     .in_sync_set()
-                    .log_out_of_sync(handle.id, reason)
+                    .log_state(handle.id, out, None, false, Some(reason))
                     .await;
             }
             replicas.runtime.sleep(STALLED_WAIT).await;
@@ -736,7 +763,7 @@ impl Sender {
         replicas.health.set_stall_reason(reason);
         replicas.health.set_stalled(true, &replicas.log);
         replicas.acks.give_up_waiting(replicas.runtime.now());
-        handle.update(|status| status.rows.waive_copy());
+        handle.update(|status| status.must_copy = false);
         replicas.runtime.sleep(STALLED_WAIT).await;
         true
     }

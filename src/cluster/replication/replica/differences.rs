@@ -1,6 +1,5 @@
 //! Stores the differing rows of a replica that has diverged before it is overwritten by a copy, so
-//! that the operator can check them: the other replicas may have been wrong. A source saves its rows
-//! itself, as a part of the copy.
+//! that the operator can check them: the other replicas may have been wrong.
 
 use std::collections::HashSet;
 
@@ -30,7 +29,7 @@ impl Repair<'_> {
         let Self {
             replicas, handle, ..
         } = self;
-        if !handle.status().rows.has_diverged() || replicas.is_source(handle.id) {
+        if !handle.status().save_differences {
             return None;
         }
         let found = async {
@@ -43,7 +42,7 @@ impl Repair<'_> {
                 // A new file has no rows.
                 return Ok(None);
             }
-            if handle.status().rows.has_foreign_entries() {
+            if handle.status().ahead {
                 // After the end of the log that was found at the start, the
                 // replica has applied other entries than the log contains.
                 stands = stands.min(self.sender.positions().common_end(&position));
@@ -57,18 +56,6 @@ impl Repair<'_> {
             self.report_saved(Err(fault));
             None
         })
-    }
-
-    /// Fetches the rows that a source has saved during a copy, for `pyql.differences`.
-    pub(super) async fn show_saved(self) {
-        if let Some(agent) = self.handle.endpoint.agent()
-            && self.replicas.is_source(self.handle.id)
-            && let Err(fault) = agent.reload_saved_rows().await
-        {
-            let reason = fault.to_string();
-            self.replicas
-                .warn(self.handle, "the saved rows cannot be shown", &reason);
-        }
     }
 
     /// Logs how many differing rows were stored. A failure does not stop the repair.

@@ -165,7 +165,7 @@ pub(super) async fn probe(replicas: &Replicas, handle: &ReplicaHandle) -> ! {
         // A probe makes the agent open the database as a replica.
         let may_probe = match replicas.replica(handle.id).map(|replica| replica.state) {
             Some(ReplicaState::InSync | ReplicaState::CatchingUp) => true,
-            Some(ReplicaState::Followed | ReplicaState::Released) | None => false,
+            Some(ReplicaState::Followed) | None => false,
             Some(_) => is_wanted,
         };
         if !may_probe && !is_wanted {

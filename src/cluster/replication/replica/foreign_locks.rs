@@ -170,7 +170,7 @@ impl ForeignLocks<'_> {
             .filter_map(|replica| self.replicas.handle(replica.id))
             .any(|handle| {
                 let applied = handle.applied();
-                handle.status().obstacles.is_locked_at(applied)
+                handle.status().locked_at == Some(applied)
             })
     }
 

@@ -23,7 +23,7 @@ pub struct WithheldLease(Arc<ReplicaHandle>);
 
 impl Drop for WithheldLease {
     fn drop(&mut self) {
-        self.0.update(|status| status.lease.stop_withholding());
+        self.0.update(|status| status.leases_withheld -= 1);
     }
 }
 
@@ -61,23 +61,26 @@ impl Leases<'_> {
             return None;
         }
         let log = self.log_to_know(handle, log);
-        // The check and the time of the grant share one lock. Whoever takes the replica out or
-        // withholds its lease thus either prevents this lease or waits for its end.
+        // The check and the time of the grant share one lock. Whoever sets `leaving` or
+        // `leases_withheld` thus either prevents this lease or waits for its end.
         handle.update(|status| {
-            let position = status.deliveries.position()?;
+            let position = status.position.as_ref()?;
             // Writes wait only for in-sync replicas, so any other may lack an acknowledged write.
             let entitled = replica.state == ReplicaState::InSync
                 // A reopened database may have lost writes, and has not been checked yet.
                 && replica.incarnation == Some(position.incarnation)
                 // Earlier leaders, and this leader before `since`, did not have to wait for this
                 // replica.
-                && position.applied >= fencing_index.max(replica.since);
+                && position.applied >= fencing_index.max(replica.since)
+                && status.leaving.is_none()
+                && status.leases_withheld == 0;
             if !entitled {
                 return None;
             }
             // The replica counts the lease from its own request, so a delayed grant cannot extend
             // it.
-            let asked = status.lease.grant(replicas.runtime.now())?;
+            let asked = status.lease_request?;
+            status.lease_granted_at = Some(replicas.runtime.now());
             Some(LeaseGrant {
                 asked,
                 for_time: LEASE.get(),
@@ -109,7 +112,7 @@ impl Leases<'_> {
         let earlier = replicas.log.earlier_proofs_end();
         let opened_at = replicas.leadership().map(|leadership| leadership.opened_at);
         let proven = earlier.or(opened_at).unwrap_or(now);
-        match handle.status().lease.granted_at() {
+        match handle.status().lease_granted_at {
             // There is no other node that could have granted a lease.
             Some(granted) if earlier.is_none() => granted + LEASE_MAX.get(),
             // Our grant may never have arrived, so the previous leader's lease can be the later
@@ -125,11 +128,7 @@ impl Leases<'_> {
     pub async fn withhold(self, id: ReplicaId) -> Option<WithheldLease> {
         let replicas = self.replicas;
         let handle = replicas.handle(id)?;
-        // Its lease has ended before its release, and a call would make its database a mirror again.
-        if replicas.replica(id)?.state == ReplicaState::Released {
-            return None;
-        }
-        handle.update(|status| status.lease.withhold());
+        handle.update(|status| status.leases_withheld += 1);
         // The guard exists before the first await, so that a cancelled call does not withhold
         // leases for ever.
         let withheld = WithheldLease(handle);
@@ -192,12 +191,12 @@ impl Leases<'_> {
             }
             let needed = self.log_to_know(handle, index);
             let status = handle.status.lock();
-            let granted = status.lease.granted_at();
+            let granted = status.lease_granted_at;
             let has_lease = granted.is_some_and(|at| now.since(at) <= LEASE_MAX.get())
                 || self.may_have_earlier_lease(now);
             // A lease names the entry that the reader's node must have applied. Only an older lease
             // lets that node read with an outdated catalog.
-            has_lease && status.lease.log_at_grant() < needed
+            has_lease && status.log_at_grant < needed
         })
     }
 

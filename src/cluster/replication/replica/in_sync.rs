@@ -8,12 +8,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::life::{Departure, Refusal};
-use pyql_catalog::{ReplicaState, Soundness};
+use pyql_catalog::{Replica, ReplicaState, Soundness};
 use pyql_raft::command::Command;
-use pyql_types::id::{Index, ReplicaId};
+use pyql_types::id::{Incarnation, Index, ReplicaId};
 
-use super::{ReplicaHandle, Replicas};
+use super::{Leaving, ReplicaHandle, ReplicaStatus, Replicas};
 
 /// The number of divergences within an hour after which a replica is quarantined until an operator
 /// starts a repair.
@@ -21,7 +20,10 @@ const DIVERGENCES_MAX: usize = 3;
 
 /// The maximum time for comparing the replicas before one of them is replaced
 /// by a new copy.
-pub(super) const COMPARE_MAX: Duration = Duration::from_secs(20);
+const COMPARE_MAX: Duration = Duration::from_secs(20);
+
+/// What all users see as the reason why a source is out of sync.
+const PUBLIC_REASON: &str = "its owner finds the reason in pyql.source, and in the leader's log";
 
 /// Changes which replicas are in sync, by commands in the log.
 #[derive(Clone, Copy)]
@@ -37,10 +39,11 @@ impl InSyncSet<'_> {
             return;
         };
         let first = handle.update(|status| {
-            if has_diverged {
-                status.rows.note_divergence();
-            }
-            status.lease.begin_exit()
+            status.must_copy |= has_diverged;
+            status.save_differences |= has_diverged;
+            let first = status.leaving.is_none();
+            status.leaving.get_or_insert(Leaving::Held);
+            first
         });
         // Every comparison reports the replica again until the log has its new state.
         if first {
@@ -50,7 +53,7 @@ impl InSyncSet<'_> {
                 let set = replicas.in_sync_set();
                 // A slow comparison may report a replica that only an operator may bring back.
                 if set.decided_state_of(id).await == Some(ReplicaState::Quarantined) {
-                    return handle.update(|status| status.lease.end_exit());
+                    return handle.update(|status| status.leaving = None);
                 }
                 set.take_out(&handle, reason, has_diverged).await;
             });
@@ -72,7 +75,7 @@ impl InSyncSet<'_> {
         });
         // There would be nothing to repair it from, so it goes on serving even if it is damaged.
         if is_last {
-            handle.update(|status| status.lease.end_exit());
+            handle.update(|status| status.leaving = None);
             handle.damaged.store(false, Ordering::Relaxed);
             return false;
         }
@@ -82,7 +85,7 @@ impl InSyncSet<'_> {
             .replica(handle.id)
             .is_some_and(|replica| replica.is_uncompared());
         if is_uncompared {
-            handle.update(|status| status.rows.demand_comparison());
+            handle.update(|status| status.row_check = super::RowCheck::Due);
         }
         let has_diverged = has_diverged && !is_uncompared;
 
@@ -103,15 +106,13 @@ impl InSyncSet<'_> {
 
         // This comes before the log entry. Otherwise writes would stop waiting for the replica
         // while it still has a lease.
-        handle.update(|status| status.lease.begin_exit());
-        let logged = if has_diverged {
-            self.log_divergence(handle.id, state, reason).await
-        } else {
-            self.log_out_of_sync(handle.id, reason).await
-        };
+        handle.update(|status| status.leaving.get_or_insert(Leaving::Held).to_owned());
+        let logged = self
+            .log_state(handle.id, state, None, has_diverged, Some(reason))
+            .await;
         // The replica stays in sync as far as this leader knows, so it needs leases again.
         if !logged {
-            handle.update(|status| status.lease.end_exit());
+            handle.update(|status| status.leaving = None);
             handle.damaged.store(false, Ordering::Relaxed);
             return false;
         }
@@ -119,16 +120,53 @@ impl InSyncSet<'_> {
         // The replica may answer reads until its lease ends, so writes wait for it until then.
         *replicas.metrics.taken_out.entry(handle.id.0).or_default() += 1;
         let expiry = replicas.leases().revoke(handle).await;
-        handle.update(|status| status.lease.expire_at(expiry));
+        handle.update(|status| status.leaving = Some(Leaving::Until(expiry)));
         let now = replicas.runtime.now();
         if expiry > now {
             replicas.runtime.sleep(expiry.since(now)).await;
         }
-        handle.update(|status| status.lease.end_exit());
+        handle.update(|status| status.leaving = None);
 
         // Writes that waited only for this replica can be answered now, without another delivery.
         replicas.compare_results();
         true
+    }
+
+    /// Proposes the new state of a replica to the log. Returns `false` if it is
+    /// refused.
+    pub(crate) async fn log_state(
+        self,
+        replica: ReplicaId,
+        state: ReplicaState,
+        incarnation: Option<Incarnation>,
+        has_diverged: bool,
+        reason: Option<String>,
+    ) -> bool {
+        let replicas = self.replicas;
+        let diverged_at = has_diverged.then(|| replicas.runtime.unix_micros());
+        let cluster = replicas.cluster;
+        let command = Command::Replica {
+            cluster,
+            replica,
+            state,
+            incarnation,
+            diverged_at,
+            soundness: self.soundness_in(replica, state),
+            reason: reason.map(|reason| Replica::short_reason(self.public_reason(replica, reason))),
+        };
+        match replicas.log.propose(command).await {
+            Ok(proposed) => match proposed.answer.refused {
+                None => true,
+                Some((_, message)) => {
+                    tracing::warn!(database = replicas.log.database(), %replica, message, "state of a replica refused");
+                    false
+                }
+            },
+            Err(error) => {
+                tracing::warn!(database = replicas.log.database(), %replica, %error, "state of a replica not logged");
+                false
+            }
+        }
     }
 
     /// Whether another divergence would quarantine a replica. The log stores earlier divergences,
@@ -168,11 +206,30 @@ impl InSyncSet<'_> {
         }
         let is_out = replicas
             .handle(id)
-            .is_none_or(|handle| !handle.status().lease.is_ending());
+            .is_none_or(|handle| handle.status().leaving.is_none());
         is_out
             && !replicas
                 .leases()
                 .may_have_earlier_lease(replicas.runtime.now())
+    }
+
+    /// Why a replica is repaired. It is shown until the replica is in sync again.
+    pub(super) fn reason_of(self, id: ReplicaId) -> Option<String> {
+        let logged = self.replicas.replica(id)?.reason?;
+        let private = self.replicas.handle(id)?.status().private_reason;
+        Some(private.unwrap_or(logged))
+    }
+
+    /// Returns the reason for the log, and keeps that of a source for its owner.
+    pub(super) fn public_reason(self, replica: ReplicaId, reason: String) -> String {
+        let Some(source) = self.replicas.handle(replica) else {
+            return reason;
+        };
+        if !self.replicas.is_source(replica) {
+            return reason;
+        }
+        source.update(|status| status.private_reason = Some(reason));
+        PUBLIC_REASON.to_owned()
     }
 
     /// Puts the source in sync at an applied index; see [`Command::Adopt`].
@@ -184,7 +241,14 @@ impl InSyncSet<'_> {
         source
             .damaged
             .store(false, std::sync::atomic::Ordering::Relaxed);
-        source.update(|status| status.adopt(applied));
+        source.update(|status| {
+            *status = ReplicaStatus {
+                last_reported: Some(applied),
+                // Each live `WithheldLease` subtracts from this count when it is dropped.
+                leases_withheld: status.leases_withheld,
+                ..ReplicaStatus::default()
+            }
+        });
         let command = Command::Adopt {
             cluster: replicas.cluster,
             replica: source.id,
@@ -199,33 +263,16 @@ impl InSyncSet<'_> {
         // The lease ends first, because writes stop waiting for the source as soon as the log has
         // its new state.
         let _withheld = replicas.leases().withhold(source.id).await;
-        if !self.log_followed(source.id).await {
+        if !self
+            .log_state(source.id, ReplicaState::Followed, None, false, None)
+            .await
+        {
             return Err(Error::unavailable("no other replica is in sync"));
         }
         replicas
             .acks
             .with_results(|results| results.forget(source.id));
-        source.update(|status| status.repairs.show(None));
-        replicas.compare_results();
-        Ok(())
-    }
-
-    /// Logs a step of an external replica on its way out. Fails if its state does not allow the step,
-    /// and with 55000 until all nodes know these states.
-    pub async fn depart(self, replica: ReplicaId, step: Departure) -> Result<()> {
-        let replicas = self.replicas;
-        // The lease ends first, because writes stop waiting for the replica as soon as the log has
-        // its new state.
-        let _withheld = match step {
-            Departure::Leave => replicas.leases().withhold(replica).await,
-            Departure::Stay | Departure::Release => None,
-        };
-        let command = Command::Depart {
-            cluster: replicas.cluster,
-            replica,
-            step,
-        };
-        replicas.log.propose(command).await?.answer.check()?;
+        source.update(|status| status.progress = None);
         replicas.compare_results();
         Ok(())
     }
@@ -239,10 +286,7 @@ impl InSyncSet<'_> {
         let unknown = || Error::new(SqlState::UNDEFINED_OBJECT, "the replica does not exist");
         let state = self.state_of(replica).ok_or_else(unknown)?;
         let handle = replicas.handle(replica).ok_or_else(unknown)?;
-        if state.is_departing() {
-            return Err(Refusal::Outdated(state).error(replica));
-        }
-        if state == ReplicaState::Followed || copy && replicas.is_source(replica) {
+        if state == ReplicaState::Followed || copy && replicas.is_protected(&handle) {
             let error = Error::new(
                 SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
                 "the replica is the database's source",
@@ -251,7 +295,7 @@ impl InSyncSet<'_> {
         }
         let reason = "an operator asked for a repair".to_owned();
         if copy {
-            handle.update(|status| status.rows.demand_copy());
+            handle.update(|status| status.must_copy = true);
         }
         if self.decided_state_of(replica).await == Some(ReplicaState::InSync) {
             if copy {
@@ -261,7 +305,7 @@ impl InSyncSet<'_> {
                 let _ = replicas.runtime.timeout(COMPARE_MAX, compared).await;
             }
             if !self.take_out(&handle, reason.clone(), false).await {
-                handle.update(|status| status.rows.waive_copy());
+                handle.update(|status| status.must_copy = false);
                 return Err(Error::new(
                     SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
                     "the replica is the last one in sync",
@@ -274,15 +318,14 @@ impl InSyncSet<'_> {
         Ok(())
     }
 
-    pub(super) async fn lift_quarantine(
-        self,
-        handle: &ReplicaHandle,
-        reason: String,
-    ) -> Result<()> {
+    async fn lift_quarantine(self, handle: &ReplicaHandle, reason: String) -> Result<()> {
         let replicas = self.replicas;
         // The log may have grown past the replica's index since it was found to be ahead.
         if let Some(Soundness::Ahead(_)) = replicas.replica(handle.id).map(|own| own.soundness) {
-            handle.update(|status| status.rows.give_up_later_entries());
+            handle.update(|status| {
+                (status.ahead_of, status.is_given_up) = (None, true);
+                (status.ahead, status.must_copy, status.save_differences) = (true, true, true);
+            });
         }
         let command = Command::Replica {
             cluster: replicas.cluster,

@@ -53,12 +53,13 @@ impl IncarnationCheck<'_> {
         } = self;
         if handle.endpoint.queries() != QueryMode::Run {
             // Its process may have been killed between a commit and the answer, for which clients still wait.
-            handle.update(|status| status.deliveries.hear_in_new_incarnation(position));
+            let kept = |(_, heard): (_, Index)| (position.incarnation, heard.min(position.applied));
+            handle.update(|status| status.heard = status.heard.map(kept));
         }
         #[cfg(debug_assertions)]
         handle.update(|status| {
             if pyql_base::runtime::Rule::RepeatAfterRestart.is_off() {
-                status.deliveries.forget_unheard();
+                status.heard = None;
             }
         });
         let status = handle.status();
@@ -70,21 +71,22 @@ impl IncarnationCheck<'_> {
             <= NEAR_ENTRIES;
         // If this leader has not checked the replica before, the others may be unchecked too, and
         // only a majority can be trusted.
-        let agrees = if status.rows.was_admitted() {
-            self.sender.positions().checksum_agrees(position)
-        } else {
-            let Some(agrees) = self.agrees_after_start(position) else {
-                replicas.runtime.sleep(START_POLL).await;
-                return true;
-            };
-            Some(agrees)
+        let agrees = match status.last_synced_incarnation {
+            Some(_) => self.sender.positions().checksum_agrees(position),
+            None => match self.agrees_after_start(position) {
+                None => {
+                    replicas.runtime.sleep(START_POLL).await;
+                    return true;
+                }
+                known => known,
+            },
         };
         let is_complete = replayable && near && !position.lacks_unlogged;
-        if is_complete && agrees == Some(true) && !status.rows.must_copy() {
+        if is_complete && agrees == Some(true) && !status.must_copy {
             return self.sender.log_in_sync(position).await;
         }
-        let copy = status.rows.must_copy() || !replayable || agrees == Some(false);
-        let reason = if status.rows.has_foreign_entries() {
+        let copy = status.must_copy || !replayable || agrees == Some(false);
+        let reason = if status.ahead {
             "it has applied entries that the log does not have"
         } else if position.lacks_unlogged {
             LACKS_UNLOGGED
@@ -92,19 +94,15 @@ impl IncarnationCheck<'_> {
             "its database went back or was changed"
         };
         // This comes first, so that the log records whether the replica is sound.
-        if copy {
-            handle.update(|status| status.rows.demand_copy());
-        }
+        handle.update(|status| status.must_copy |= copy);
         if replicas
             .in_sync_set()
             .take_out(handle, reason.to_owned(), false)
             .await
         {
             handle.update(|status| {
-                if agrees == Some(false) {
-                    status.rows.note_divergence();
-                }
-                status.deliveries.forget_position();
+                status.save_differences |= agrees == Some(false);
+                status.position = None;
             });
             return true;
         }
@@ -124,24 +122,20 @@ impl IncarnationCheck<'_> {
             replicas, handle, ..
         } = self;
         replicas.health.set_stalled(true, &replicas.log);
-        if !status.rows.must_copy() {
-            handle.update(|status| status.rows.waive_copy());
-        }
+        handle.update(|known| known.must_copy = status.must_copy);
         // No better replica exists, and the log has everything that this one lacks.
-        if replayable && !status.rows.has_foreign_entries() {
+        if replayable && !status.ahead {
             if !position.lacks_unlogged || self.sender.give_up_unlogged(position).await {
-                handle.update(|status| status.rows.waive_copy());
+                handle.update(|status| status.must_copy = false);
                 return self.sender.log_in_sync(position).await;
             }
             replicas.health.set_stall_reason(reason.to_owned());
-        } else if !status.rows.has_foreign_entries()
-            && handle.endpoint.restore_deleted().await.is_ok()
-        {
+        } else if !status.ahead && handle.endpoint.restore_deleted().await.is_ok() {
             tracing::warn!(database = replicas.log.database(), replica = %handle.id, "the file of the last replica was deleted, and is put back");
         } else {
             self.note_loss(position);
         }
-        handle.update(|status| status.deliveries.forget_position());
+        handle.update(|status| status.position = None);
         replicas.runtime.sleep(LOST_WAIT).await;
         true
     }
@@ -162,7 +156,7 @@ impl IncarnationCheck<'_> {
         for replica in definition.in_sync() {
             let position = replicas
                 .handle(replica.id)
-                .and_then(|handle| handle.position());
+                .and_then(|handle| handle.status().position);
             all &= position.is_some();
             known.extend(position.map(|position| (replica, position)));
         }
@@ -210,7 +204,7 @@ impl IncarnationCheck<'_> {
             .replicas
             .definition()
             .map_or(Index(0), |definition| definition.created_at);
-        let first = handle.last_reported().is_none();
+        let first = handle.status().last_reported.is_none();
         // After the first report, a higher index comes from this leader's own deliveries.
         if !first || applied <= end || born > end {
             return;
@@ -221,7 +215,11 @@ impl IncarnationCheck<'_> {
              was put back, or the replica's file comes from elsewhere. It is copied from the other \
              replicas; the rows in which it differs are kept first (SELECT * FROM pyql.differences)"
         );
-        handle.update(|status| status.rows.note_foreign_entries());
+        handle.update(|status| {
+            status.ahead = true;
+            status.must_copy = true;
+            status.save_differences = true;
+        });
     }
 
     /// Reports that the data cluster is lost, with what an operator can do: the
@@ -231,7 +229,7 @@ impl IncarnationCheck<'_> {
         let Self {
             replicas, handle, ..
         } = self;
-        let is_news = handle.update(|status| status.rows.note_lost());
+        let known = handle.update(|status| std::mem::replace(&mut status.lost, true));
         let catalog = replicas.log.node.catalog();
         let name = catalog
             .cluster(replicas.cluster)
@@ -265,7 +263,7 @@ impl IncarnationCheck<'_> {
                  drop the database (DROP DATABASE {name})."
             ),
         };
-        if is_news {
+        if !known {
             tracing::error!(
                 database = replicas.log.database(),
                 "database \"{name}\" cannot be served. {advice}"

@@ -49,7 +49,7 @@ const LATE_MEMORY: Duration = Duration::from_secs(60);
 
 /// How a replica's recent deliveries with entries compare with those of the others.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Lag {
+pub struct Lag {
     /// The duration of the last one.
     took: Option<Duration>,
     late: Option<LateRun>,
@@ -258,7 +258,7 @@ impl<'a> LagDetector<'a> {
         }
         let now = replicas.runtime.now();
         let waits = |other: &ReplicaHandle| {
-            let moved = other.status().deliveries.progressed_at();
+            let moved = other.status().progressed_at;
             let long = moved.is_none_or(|moved| now.since(moved) >= SILENT_MAX.get());
             other.applied() >= upto && long
         };
@@ -286,8 +286,8 @@ impl<'a> LagDetector<'a> {
                 DeliveryContent::Schema(_) | DeliveryContent::ChunkedSchema(..)
             )
         };
-        let builds = handle.status.lock().obstacles.has_declined_build()
-            && request.entries.iter().any(changes_schema);
+        let builds =
+            handle.status.lock().declined_builds > 0 && request.entries.iter().any(changes_schema);
         let (least, reason) = if builds {
             (UNBUILT_MIN, BUILDS)
         } else {
@@ -319,13 +319,13 @@ impl<'a> LagDetector<'a> {
             .filter_map(|other| {
                 let status = other.status();
                 let done = status
-                    .deliveries
-                    .position()
-                    .is_some_and(|position| position.applied >= upto);
+                    .position
+                    .filter(|position| position.applied >= upto)
+                    .is_some();
                 if !done {
                     return None;
                 }
-                status.deliveries.progressed_at().map(|moved| {
+                status.progressed_at.map(|moved| {
                     if source == Some(other.id) {
                         self.source_first().source_duration()
                     } else {

@@ -19,7 +19,6 @@ mod blocked;
 mod compare;
 mod conversion;
 pub(crate) mod deciding_source;
-mod decisions;
 mod deliver;
 mod differences;
 mod distance;
@@ -34,11 +33,9 @@ pub mod lease;
 mod names;
 mod outcome;
 pub(crate) mod overlap;
-mod permits;
 mod position;
 mod progress;
 mod readers;
-mod release;
 mod renewal;
 mod repair;
 mod request;
@@ -65,8 +62,8 @@ use parking_lot::Mutex;
 use pyql_base::error::{Error, Result};
 use pyql_base::metrics::{Metrics, ReadCounter};
 use pyql_base::runtime::{Instant, Runtime, TaskSet};
-use pyql_catalog::{ClusterState, Replica, ReplicaState};
-use pyql_endpoint::{Endpoint, ReplicaPosition};
+use pyql_catalog::{ClusterState, Replica, ReplicaState, SequenceValues};
+use pyql_endpoint::Endpoint;
 use pyql_executor::sizes::SizeEstimate;
 use pyql_expression::monitor::Stored;
 use pyql_raft::Log;
@@ -86,12 +83,10 @@ pub use in_sync::InSyncSet;
 use lease::LeadershipProof;
 pub use names::NameCheck;
 pub use outcome::{OutcomeLookup, StoredOutcome, TransactionEffect};
-pub use permits::Permits;
 pub use progress::{RepairPace, RepairPhase, RepairProgress};
 pub use readers::Readers;
-pub use release::PendingRelease;
 use results::Reporter;
-pub use status::{Deliveries, GrantedLease, Repairs, ReplicaStatus, RowCheck, RowTrust};
+pub use status::{Leaving, ReplicaStatus, RowCheck};
 use truncation::LogRetention;
 pub use verify::{Verification, Verifier};
 
@@ -125,7 +120,6 @@ pub struct Replicas {
     /// source to its owner, until the log has it. Other decisions depend on the result.
     deciding: tokio::sync::Mutex<()>,
     adoption: adoption::Adoption,
-    history: rollback::HistoryCheck,
     source_progress: source_first::SourceProgress,
     pub(crate) deciding_source: deciding_source::DecidingSource,
     /// The index that idle replicas must reach, so that the log before it can be removed.
@@ -173,7 +167,6 @@ pub struct ReplicaHandle {
     /// replicas.
     pub damaged: AtomicBool,
     status: Mutex<ReplicaStatus>,
-    release: watch::Sender<release::ReleaseStage>,
     warnings: warnings::Warnings,
     probes: foreign_locks::Probes,
     /// The incarnation in `status`, which every read needs; 0 while it is
@@ -195,8 +188,8 @@ impl ReplicaHandle {
         let mut status = self.status.lock();
         let changed = change(&mut status);
         let incarnation = status
-            .deliveries
-            .position()
+            .position
+            .as_ref()
             .map_or(0, |position| position.incarnation.0);
         self.incarnation.store(incarnation, Ordering::Release);
         changed
@@ -204,17 +197,11 @@ impl ReplicaHandle {
 
     /// The applied index that the replica last reported; 0 while its position is unknown.
     pub fn applied(&self) -> Index {
-        self.status.lock().deliveries.applied()
-    }
-
-    /// See [`Deliveries::position`].
-    pub fn position(&self) -> Option<ReplicaPosition> {
-        self.status.lock().deliveries.position().cloned()
-    }
-
-    /// See [`Deliveries::last_reported`].
-    pub fn last_reported(&self) -> Option<Index> {
-        self.status.lock().deliveries.last_reported()
+        self.status
+            .lock()
+            .position
+            .as_ref()
+            .map_or(Index(0), |position| position.applied)
     }
 
     /// The incarnation that reads must name; `None` while it is unknown.
@@ -258,7 +245,6 @@ impl Replicas {
             health: Health::default(),
             deciding: tokio::sync::Mutex::default(),
             adoption: adoption::Adoption::default(),
-            history: rollback::HistoryCheck::default(),
             source_progress: source_first::SourceProgress::default(),
             deciding_source: deciding_source::DecidingSource::default(),
             verification: Verification::default(),
@@ -316,7 +302,6 @@ impl Replicas {
             reads: self.metrics.reads.counter(id.0),
             damaged: AtomicBool::new(false),
             status: Mutex::default(),
-            release: watch::Sender::default(),
             warnings: warnings::Warnings::default(),
             probes: foreign_locks::Probes::default(),
             incarnation: AtomicU64::new(0),
@@ -330,12 +315,9 @@ impl Replicas {
         handle
     }
 
-    /// All replicas that this node has opened, in any state, ordered by id. It leaves out a replica whose
-    /// database is being given back.
+    /// All replicas that this node has opened, in any state, ordered by id.
     pub fn handles(&self) -> Vec<Arc<ReplicaHandle>> {
-        let handles = self.handles.load();
-        let served = handles.values().filter(|handle| !handle.is_given_back());
-        served.cloned().collect()
+        self.handles.load().values().cloned().collect()
     }
 
     /// The replicas that are in sync according to the log.
@@ -407,12 +389,13 @@ impl Replicas {
 
     /// Forgets a replica that is no longer in the catalog. If that is because the
     /// data cluster was dropped, all waiting requests end.
-    async fn remove(self: &Arc<Self>, handle: &ReplicaHandle, last: Option<&ClusterState>) {
+    async fn remove(self: &Arc<Self>, handle: &ReplicaHandle, sequence_values: SequenceValues) {
         let is_dropped = self.definition().is_none();
         if is_dropped {
             // No replica will report an outcome any more.
             self.acks.abandon();
-            self.release_removed(handle, last).await;
+            let is_released = handle.endpoint.release(sequence_values.clone()).await;
+            handle.update(|status| status.released = Some(is_released));
         }
         self.handles.rcu(|handles| {
             let mut handles = BTreeMap::clone(handles);
@@ -425,7 +408,10 @@ impl Replicas {
         self.acks.with_results(|results| results.forget(handle.id));
         // Writes no longer wait for it.
         self.compare_results();
-        self.release_removed(handle, last).await;
+        if !handle.status().keeps_tables {
+            let is_released = handle.endpoint.release(sequence_values).await;
+            handle.update(|status| status.released = Some(is_released));
+        }
     }
 
     /// Lets the senders of a dropped data cluster release their replicas. Returns whether all have.
@@ -455,8 +441,8 @@ impl Replicas {
             return;
         };
         let (reporters, hold) = self.reporters(&definition);
-        // Nothing is acknowledged before an in-sync replica is open, or on a log that has gone back.
-        if reporters.is_empty() || rollback::is_stopped(&definition) {
+        // No in-sync replica is open yet, so nothing may be acknowledged.
+        if reporters.is_empty() {
             return;
         }
         let divergent = self
@@ -476,8 +462,6 @@ impl Replicas {
         let mut reporters = Vec::with_capacity(handles.len());
         let mut hold: Option<Index> = None;
         let deciding = self.deciding_source.current(&definition.schema);
-        // The earlier leader may have been lost while it waited for the end of a lease.
-        let has_earlier_lease = || self.leases().may_have_earlier_lease(now);
         for (id, replica) in &definition.replicas {
             let Some(handle) = handles.get(id) else {
                 continue;
@@ -485,14 +469,21 @@ impl Replicas {
             let status = handle.status.lock();
             // A replica whose position is unknown counts as having applied nothing. Writes then
             // wait until it answers or is taken out.
-            let applied = status.deliveries.applied();
+            let applied = status
+                .position
+                .as_ref()
+                .map_or(Index(0), |position| position.applied);
             if replica.state == ReplicaState::InSync {
                 // The undecided writes are to the tables of the source whose turn it is.
                 reporters.push(Reporter {
                     is_source: deciding == Some(replica.endpoint),
                     ..Reporter::of(definition, replica, applied)
                 });
-            } else if status.lease.outlasts(now).unwrap_or_else(has_earlier_lease) {
+            } else if status.leaving.map_or_else(
+                // The earlier leader may have been lost while it waited for the end of the lease.
+                || self.leases().may_have_earlier_lease(now),
+                |leaving| leaving.holds(now),
+            ) {
                 // The replica may still answer strong reads, which must not miss an acknowledged
                 // write.
                 hold = Some(hold.map_or(applied, |hold| hold.min(applied)));
@@ -561,12 +552,17 @@ impl Replicas {
         })
     }
 
+    /// Whether a replica must not be copied over.
+    fn is_protected(&self, handle: &ReplicaHandle) -> bool {
+        self.is_source(handle.id) && !handle.status().may_overwrite
+    }
+
     /// The applied index and the running checksum of a replica that has all writes.
     pub fn end_of_writes(&self) -> Option<(Index, u128)> {
         let positions: Vec<_> = self
             .handles_in_sync()
             .iter()
-            .filter_map(|handle| handle.position())
+            .filter_map(|handle| handle.status().position)
             .collect();
         // This must be read after the positions, so that it covers every write that they contain.
         let last = self.definition()?.last_write;
@@ -611,7 +607,7 @@ impl Replicas {
         // This must be read before the position, which it follows.
         let acknowledged = self.evaluation_index().min(definition.last_write);
         let handle = self.handle(replica.id);
-        let reported = handle.and_then(|handle| handle.last_reported());
+        let reported = handle.and_then(|handle| handle.status().last_reported);
         let is_behind = replica.state == ReplicaState::InSync
             && replica.location.is_remote()
             && reported.unwrap_or_default().max(definition.created_at) < acknowledged;

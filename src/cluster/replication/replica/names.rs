@@ -78,7 +78,7 @@ impl NameCheck<'_> {
             return Ok(());
         };
         let place = match footprint.kind {
-            ReplicaKind::Mirror(_) if inventory.permit.is_some() => return Ok(()),
+            ReplicaKind::Mirror(_) if inventory.may_replace => return Ok(()),
             ReplicaKind::Mirror(_) => format!("the database of replica {}", replica.id),
             ReplicaKind::Source(_) => "the source".to_owned(),
         };

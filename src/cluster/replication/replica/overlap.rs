@@ -34,9 +34,8 @@ impl Replicas {
     /// Whether deliveries to an in-sync replica overlap.
     pub(crate) fn has_overlapping_deliveries(&self) -> bool {
         let overlaps = |id| {
-            self.handle(id).is_some_and(|handle| {
-                handle.status.lock().deliveries.overlap_streak() >= STREAK_MIN
-            })
+            self.handle(id)
+                .is_some_and(|own| own.status.lock().overlap_streak >= STREAK_MIN)
         };
         let definition = self.definition();
         definition.is_some_and(|cluster| cluster.in_sync().any(|replica| overlaps(replica.id)))
@@ -112,16 +111,16 @@ impl Sender {
         order.limit().filter(|limit| *limit > unanswered.upto)?;
         let status = self.handle.status();
         let replica = self.replicas.replica(self.handle.id)?;
-        let is_steady = status.deliveries.overlap_streak() >= STREAK_MIN
-            && status.deliveries.held_since() == Some(order.source()?.1)
-            && status.rows.ahead_of().is_none()
+        let is_steady = status.overlap_streak >= STREAK_MIN
+            && status.held_since == Some(order.source()?.1)
+            && status.ahead_of.is_none()
             && replica.incarnation == Some(unanswered.incarnation)
             && self.replicas.log.check_leading().is_ok();
         if !is_steady {
             return None;
         }
-        let position = status.deliveries.position()?;
-        let (all, _) = self.deliveries().build(position, &replica).await.ok()?;
+        let position = status.position?;
+        let (all, _) = self.deliveries().build(&position, &replica).await.ok()?;
         let has_more = all.entries.len() > unanswered.entries.len();
         (all.may_overlap && all.after == unanswered.after && has_more).then_some(all)
     }

@@ -145,7 +145,7 @@ impl PositionCheck<'_> {
             .handles()
             .into_iter()
             .filter(|other| other.id != handle.id && in_sync.contains(&other.id))
-            .filter_map(|other| other.position())
+            .filter_map(|other| other.status().position)
             .collect();
         // This must be read after the positions, so that it covers every write
         // that they contain.
@@ -169,31 +169,17 @@ impl PositionCheck<'_> {
     pub(super) fn common_end(self, position: &ReplicaPosition) -> Index {
         let replicas = self.replicas;
         let replica = replicas.replica(self.handle.id);
+        // Each start has made the log longer since then.
+        if let Some(Soundness::Ahead(index)) = replica.as_ref().map(|replica| replica.soundness) {
+            return index;
+        }
         let is_unchecked = replica.is_some_and(|replica| replica.incarnation.is_none());
         let epoch = replicas
             .definition()
             .and_then(|definition| definition.epoch);
         let missed =
             epoch.filter(|epoch| is_unchecked && (1..epoch.term.0).contains(&position.term.0));
-        let known = self.logged_end().or(missed.map(|epoch| epoch.after));
-        known.unwrap_or(replicas.log.found_end())
-    }
-
-    /// The same, if the log has recorded it. Each start has made the log longer since then.
-    pub(super) fn logged_end(self) -> Option<Index> {
-        let definition = self.replicas.definition()?;
-        let replica = definition.replicas.get(&self.handle.id)?;
-        if let Soundness::Ahead(index) = replica.soundness {
-            return Some(index);
-        }
-        // The term in a server says nothing, since one of several proxies stores its own before it asks.
-        let untouched = definition.epoch.filter(|epoch| {
-            replica.location.is_remote()
-                && replica.state != ReplicaState::Copying
-                && replica.since.0 == epoch.after.0 + 1
-        });
-        let absence = definition.absent.get(&replica.id).copied();
-        absence.or(untouched.map(|epoch| epoch.after))
+        missed.map_or(replicas.log.found_end(), |epoch| epoch.after)
     }
 
     /// Whether all other in-sync replicas lack entries that were deleted from the
@@ -208,7 +194,7 @@ impl PositionCheck<'_> {
         let lost = |id| {
             self.replicas
                 .handle(id)
-                .is_some_and(|handle| handle.status().rows.is_lost())
+                .is_some_and(|handle| handle.status().lost)
         };
         let mut others = others.map(|replica| lost(replica.id)).peekable();
         others.peek().is_some() && others.all(|lost| lost)
@@ -227,12 +213,11 @@ impl PositionCheck<'_> {
             .iter()
             .flat_map(|definition| definition.skip_spans.iter());
         // A long replay takes several deliveries, and one of them may end within a span.
-        let known = self
-            .handle
-            .status
-            .lock()
-            .deliveries
-            .skips_known_at(position);
+        let known = {
+            let status = self.handle.status.lock();
+            let is_replayed = status.replayed_to == Some((position.incarnation, position.applied));
+            is_replayed.then_some(status.skips_known)
+        };
         spans.any(|span| span.contains(&position.applied) && Some(span.end) > known)
     }
 }

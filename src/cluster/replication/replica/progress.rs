@@ -118,8 +118,7 @@ impl Repair<'_> {
         mut copy: impl Future<Output = Result<T, Fault>> + Unpin,
     ) -> Result<T, Fault> {
         let reached = || {
-            let status = self.handle.status();
-            let progress = status.repairs.progress()?;
+            let progress = self.handle.status().progress?;
             Some((progress.phase(), progress.rows()))
         };
         loop {
@@ -147,7 +146,7 @@ impl Repair<'_> {
             copied: Some(copied.clone()),
         };
         self.handle
-            .update(|status| status.repairs.show(Some(progress)));
+            .update(|status| status.progress = Some(progress));
         copied
     }
 
@@ -158,21 +157,19 @@ impl Repair<'_> {
             .positions()
             .entries_behind(applied, *self.replicas.log.applied().borrow());
         let now = self.replicas.runtime.now();
-        self.handle.update(|status| {
-            let progress = match status.repairs.show(None) {
-                Some(known) if known.phase == RepairPhase::CatchingUp => {
-                    RepairProgress { behind, ..known }
-                }
-                Some(known) if *status.rows.check() == RowCheck::UnderWay => known,
-                earlier => RepairProgress {
+        self.handle.update(|status| match &mut status.progress {
+            Some(known) if known.phase == RepairPhase::CatchingUp => known.behind = behind,
+            Some(_) if status.row_check == RowCheck::UnderWay => {}
+            other => {
+                let copied = other.take().and_then(|known| known.copied);
+                *other = Some(RepairProgress {
                     phase: RepairPhase::CatchingUp,
                     began: now,
                     behind,
                     behind_at_first: behind,
-                    copied: earlier.and_then(|known| known.copied),
-                },
-            };
-            status.repairs.show(Some(progress));
+                    copied,
+                });
+            }
         });
     }
 }

@@ -32,7 +32,10 @@ impl ReplicaHandle {
     /// Whether the replica is known to have a page with a wrong checksum.
     pub(super) fn has_damaged_page(&self) -> bool {
         self.endpoint.has_damaged_page()
-            || self.position().is_some_and(|position| position.is_damaged)
+            || self
+                .status()
+                .position
+                .is_some_and(|position| position.is_damaged)
     }
 
     /// Returns a number by which a node's own replicas are ordered, the least busy first.

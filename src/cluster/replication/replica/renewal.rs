@@ -31,8 +31,7 @@ impl Sender {
         if !replicas.readers().needs_stable_index(handle) {
             return std::future::pending().await;
         }
-        let (told, read_at) =
-            handle.update(|status| (status.deliveries.told_stable(), status.lease.read_at()));
+        let (told, read_at) = handle.update(|status| (status.told_stable, status.read_at));
         let is_read =
             read_at.is_some_and(|read_at| replicas.runtime.now().since(read_at) < UNREAD_AFTER);
         let delay = if is_read {

@@ -11,8 +11,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use pyql_base::runtime::Scaled;
+use pyql_catalog::schema::Schema;
 use pyql_catalog::{EngineKind, Replica, ReplicaState};
 use pyql_endpoint::{CopySource, CopyStream, Fault, ReplicaPosition};
+use pyql_engine::source::message::SourceRequest;
 use pyql_types::id::Index;
 
 use super::deliver::Sender;
@@ -69,16 +71,16 @@ impl Repair<'_> {
     /// once.
     pub(super) async fn step(self, replica: &Replica) -> bool {
         self.replicas.in_sync_set().log_doubt(replica.id).await;
-        let has_permit = self.has_permit();
+        let may_overwrite = self.handle.status().may_overwrite;
         let step = match replica.state {
-            ReplicaState::CatchingUp if !has_permit => self.catch_up(replica).await,
+            ReplicaState::CatchingUp if !may_overwrite => self.catch_up(replica).await,
             _ => self.start_repair().await,
         };
         let fault = match step {
             Ok(more) => return more,
             Err(fault) => fault,
         };
-        let is_up_to_owner = self.end_failed_repair(&fault, has_permit).await;
+        let is_up_to_owner = self.end_failed_repair(&fault, may_overwrite);
         if is_up_to_owner {
             self.await_owner(&fault.to_string()).await;
         } else {
@@ -98,24 +100,37 @@ impl Repair<'_> {
         // A replica with a new incarnation, or one that returns, may still
         // replay the log. After any other failure it must be copied.
         let copy = !fault.is_absence() && !matches!(fault, Fault::Incarnation(_));
-        let failed_copies = handle.update(|status| status.fail_repair(copy));
+        let failed_copies = handle.update(|status| {
+            status.position = None;
+            status.must_copy |= copy;
+            if status.row_check == RowCheck::Deferred {
+                status.row_check = RowCheck::Due;
+            }
+            if status.copying_after.take().is_some() && copy {
+                status.failed_copies += 1;
+            }
+            status.failed_copies
+        });
         let in_sync_set = replicas.in_sync_set();
-        let reason = fault.to_string();
-        if let Some(replica) = replicas.replica(handle.id) {
-            match replica.state {
-                ReplicaState::Copying | ReplicaState::CatchingUp => {
-                    in_sync_set.log_out_of_sync(handle.id, reason).await;
-                }
+        let reason = Replica::short_reason(fault.to_string());
+        let state = replicas
+            .replica(handle.id)
+            .and_then(|replica| match replica.state {
+                ReplicaState::Copying | ReplicaState::CatchingUp => Some(ReplicaState::OutOfSync),
                 // Only the operator can help a mirror that cannot even be opened.
                 ReplicaState::New
                     if replica.location.is_remote()
                         && !replicas.is_source(handle.id)
-                        && replica.reason != Some(Replica::short_reason(reason.clone())) =>
+                        && replica.reason.as_ref() != Some(&reason) =>
                 {
-                    in_sync_set.log_unopened(handle.id, reason).await;
+                    Some(ReplicaState::New)
                 }
-                _ => {}
-            }
+                _ => None,
+            });
+        if let Some(state) = state {
+            in_sync_set
+                .log_state(handle.id, state, None, false, Some(fault.to_string()))
+                .await;
         }
         let doublings = failed_copies.min(DOUBLINGS_MAX);
         replicas
@@ -130,30 +145,42 @@ impl Repair<'_> {
             replicas, handle, ..
         } = self;
         // The task that takes the replica out is still waiting for the end of its lease.
-        if handle.status().lease.is_ending() {
+        if handle.status().leaving.is_some() {
             replicas.runtime.sleep(Duration::from_millis(10)).await;
             return Ok(true);
         }
-        handle.update(|status| status.begin_repair());
-        let position = if self.copies_managed() && handle.status().repairs.failed_copies() > 0 {
+        handle.update(|status| (status.position, status.is_rebuilt) = (None, false));
+        let position = if self.copies_managed() && handle.status().failed_copies > 0 {
             self.copy_managed().await?
         } else if replicas.is_protected(handle) {
             self.position_to_replay().await?
         } else {
             let position = self.position_after_any_copy().await?;
-            // The permit also ends if there was nothing to copy from.
-            self.end_permit().await?;
+            // The permission also ends if there was nothing to copy from.
+            handle.update(|status| status.may_overwrite = false);
             position
         };
         // Reports from before the repair must not count against the repaired replica.
         replicas
             .acks
             .with_results(|results| results.forget(handle.id));
-        handle.update(|status| status.rows.begin_replay());
+        handle.update(|status| {
+            // An earlier leader may have found wrong rows, and `must_copy` is not in the log.
+            if status.last_synced_incarnation.is_none() && status.row_check != RowCheck::Deferred {
+                status.row_check = RowCheck::Due;
+            }
+        });
         self.note_replayed(position.applied);
-        let in_sync_set = replicas.in_sync_set();
-        Ok(in_sync_set
-            .log_catching_up(handle.id, position.incarnation)
+        let incarnation = Some(position.incarnation);
+        Ok(replicas
+            .in_sync_set()
+            .log_state(
+                handle.id,
+                ReplicaState::CatchingUp,
+                incarnation,
+                false,
+                replicas.in_sync_set().reason_of(handle.id),
+            )
             .await)
     }
 
@@ -162,14 +189,14 @@ impl Repair<'_> {
         Ok(match self.sender.known_position().await {
             Ok(position) if self.may_replay(&position) => {
                 let is_rebuilt = position.checksum == 0 && self.handle.endpoint.agent().is_none();
-                self.handle
-                    .update(|status| status.rows.set_rebuilt(is_rebuilt));
+                self.handle.update(|status| status.is_rebuilt = is_rebuilt);
                 position
             }
             // An unreachable replica cannot take a copy, and may not need one when it returns.
             Err(fault) if fault.is_absence() => return Err(fault),
             Err(Fault::Tampered(_)) => {
-                self.handle.update(|status| status.rows.note_divergence());
+                self.handle
+                    .update(|status| (status.must_copy, status.save_differences) = (true, true));
                 self.copy().await?
             }
             _ => self.copy().await?,
@@ -190,10 +217,10 @@ impl Repair<'_> {
         }
         let status = self.handle.status();
         let is_alone = self.sender.positions().others_are_lost();
-        let must_copy = status.rows.must_copy()
-            || self.has_permit()
+        let must_copy = status.must_copy
+            || status.may_overwrite
             || position.is_damaged && self.replicas.readers().has_intact();
-        let trusted = !must_copy || !status.rows.has_foreign_entries() && is_alone;
+        let trusted = !must_copy || !status.ahead && is_alone;
         let lacks_much = || {
             self.sender
                 .positions()
@@ -211,14 +238,13 @@ impl Repair<'_> {
         let Self {
             replicas, handle, ..
         } = self;
-        self.expect_upgraded_agent()?;
         replicas.in_sync_set().log_doubt(handle.id).await;
         let definition = replicas.definition();
         let in_sync = definition.iter().flat_map(|cluster| cluster.in_sync());
         let status = handle.status();
         // After a failed copy, prefer another source, since the fault may lie there.
-        let unlike = if status.repairs.failed_copies() > 0 {
-            status.repairs.copied_from()
+        let unlike = if status.failed_copies > 0 {
+            status.copied_from
         } else {
             None
         };
@@ -237,12 +263,24 @@ impl Repair<'_> {
         if replicas.health.is_stalled() {
             return Err(Fault::Unreachable("the only source fails".to_owned()));
         }
-        replicas.in_sync_set().log_copying(handle.id).await;
+        replicas
+            .in_sync_set()
+            .log_state(
+                handle.id,
+                ReplicaState::Copying,
+                None,
+                false,
+                replicas.in_sync_set().reason_of(handle.id),
+            )
+            .await;
         tracing::info!(database = replicas.log.database(), replica = %handle.id, source = %source.id, "a replica is being copied");
         // The log must keep the entries after this index, which the copy will replay.
         let stood = source.applied();
         let is_file = source.endpoint.agent().is_none();
-        handle.update(|status| status.repairs.begin_copy(source.id, stood));
+        handle.update(|status| {
+            status.copying_after = Some(stood);
+            status.copied_from = Some(source.id);
+        });
         let copied = Box::pin(async {
             match self.copy_directly(&source, stood).await? {
                 Some(position) => Ok((position, RowCheck::Due)),
@@ -250,14 +288,14 @@ impl Repair<'_> {
             }
         });
         let (position, row_check) = self.unless_stalled(copied).await?;
-        self.show_saved().await;
         self.sender.note_position(position.clone());
         handle.update(|status| {
-            status
-                .rows
-                .set_rebuilt(handle.endpoint.agent().is_none() && is_file);
-            status.rows.note_copied(row_check);
-            status.repairs.end_copy();
+            status.is_rebuilt = handle.endpoint.agent().is_none() && is_file;
+            status.row_check = row_check;
+            status.must_copy = false;
+            status.may_overwrite = false;
+            status.save_differences = false;
+            status.copying_after = None;
         });
         let replica = replicas.replica(handle.id);
         if replica.is_some_and(|replica| replica.location.is_remote()) {
@@ -272,16 +310,15 @@ impl Repair<'_> {
         stood: Index,
     ) -> Result<(ReplicaPosition, RowCheck), Fault> {
         let told = self.begin_phase(RepairPhase::Copying, 0);
-        let mut chunks = source.endpoint.copy_out(told.clone()).await?;
+        let chunks = source.endpoint.copy_out(told.clone()).await?;
         self.check_origin(source, stood, chunks.index).await?;
         if let Some(written) = self.excused_keys(chunks.index, &chunks.schema).await {
             let endpoint = &self.handle.endpoint;
             self.report_saved(endpoint.save_differences(&chunks, written).await);
         }
-        chunks.permit = self.permit_for_copy(chunks.index, &chunks.schema).await?;
+        self.send_permission(chunks.index, &chunks.schema).await?;
         let (_, rows) = told.get();
-        self.handle
-            .update(|status| status.repairs.note_copied_rows(rows));
+        self.handle.update(|status| status.copied_rows = rows);
         let loaded = self.begin_phase(RepairPhase::Loading, rows);
         let row_check = self.row_check_for(source, &chunks);
         let position = self.handle.endpoint.copy_in(chunks, loaded.clone()).await?;
@@ -292,7 +329,7 @@ impl Repair<'_> {
     /// Decides whether the rows of a copy must be compared before the replica serves them.
     fn row_check_for(self, source: &ReplicaHandle, copy: &CopySource) -> RowCheck {
         let disk = self.replicas.runtime.disk();
-        let compared = source.status().rows.compared_incarnation();
+        let compared = source.status().compared_incarnation;
         let may_wait = self.handle.endpoint.agent().is_none()
             && compared.is_some()
             && compared == source.incarnation()
@@ -320,7 +357,7 @@ impl Repair<'_> {
         } = self;
         let runtime = &replicas.runtime;
         // A SQLite mirror is replaced by a file.
-        let is_plain = handle.status().repairs.failed_copies() < DIRECT_COPIES_MAX
+        let is_plain = handle.status().failed_copies < DIRECT_COPIES_MAX
             && (replicas.is_source(handle.id) || handle.endpoint.engine() != EngineKind::Sqlite);
         let (true, Some(from), Some(agent), Some(definition)) = (
             is_plain,
@@ -361,12 +398,12 @@ impl Repair<'_> {
             self.report_saved(saved);
             agent.reload_saved_rows().await?;
         }
-        let permit = self.permit_for_copy(index, &definition.schema).await?;
+        self.send_permission(index, &definition.schema).await?;
 
-        handle.update(|status| status.repairs.note_copied_rows(total));
+        handle.update(|status| status.copied_rows = total);
         let loaded = self.begin_phase(RepairPhase::Loading, total);
         let loading = runtime.spawn_long("load a copy", async move {
-            to.stream_in(rows, permit, term, loaded).await
+            to.stream_in(rows, term, loaded).await
         });
         loading.await.map_err(|error| ended(&error))?.map(Some)
     }
@@ -380,7 +417,7 @@ impl Repair<'_> {
     ) -> Result<(), Fault> {
         let checked = source.endpoint.check().await;
         if let Err(Fault::Tampered(_)) = checked {
-            source.update(|status| status.rows.note_divergence());
+            source.update(|status| (status.must_copy, status.save_differences) = (true, true));
         }
         let there = if index >= stood {
             Ok(())
@@ -409,7 +446,7 @@ impl Repair<'_> {
         let began = replicas.runtime.now();
         let more = self.sender.deliver(&position, replica).await;
         let is_quick = replicas.runtime.now().since(began) < NEAR_TIME.get();
-        let Some(now) = self.handle.position() else {
+        let Some(now) = self.handle.status().position else {
             return Ok(true);
         };
         self.note_replayed(now.applied);
@@ -449,8 +486,8 @@ impl Repair<'_> {
         // Since the last delivery, a skip may have been logged, a source's direct changes accepted,
         // or a copy requested. The lock makes them wait until the replica is in sync.
         let back = !self.sender.positions().may_contain_skipped(position)
-            && !self.has_permit()
-            && (*handle.status().rows.check() != RowCheck::Due || self.needs_no_comparison())
+            && !handle.status().may_overwrite
+            && (handle.status().row_check != RowCheck::Due || self.needs_no_comparison())
             && self.sender.log_in_sync(position).await;
         if back {
             // A failure is logged as a warning, so its end must be seen at that level, too.
@@ -459,10 +496,14 @@ impl Repair<'_> {
             } else {
                 tracing::info!(database = replicas.log.database(), replica = %handle.id, "a replica is in sync");
             }
-            if *handle.status().rows.check() == RowCheck::Deferred {
+            if handle.status().row_check == RowCheck::Deferred {
                 replicas.verifier().start_urgent_round();
             }
-            handle.update(|status| status.end_repair());
+            handle.update(|status| {
+                status.progress = None;
+                status.row_check = RowCheck::Unneeded;
+                status.failed_copies = 0;
+            });
         }
         back
     }
@@ -484,7 +525,14 @@ impl Repair<'_> {
         if self.sender.positions().others_are_lost() {
             return Ok(true);
         }
-        match handle.update(|status| status.rows.claim_comparison()) {
+        let check = handle.update(|status| {
+            let check = status.row_check.clone();
+            if check == RowCheck::Due {
+                status.row_check = RowCheck::UnderWay;
+            }
+            check
+        });
+        match check {
             RowCheck::Unneeded | RowCheck::Equal | RowCheck::Deferred => Ok(true),
             RowCheck::UnderWay => Ok(false),
             RowCheck::Due => {
@@ -503,7 +551,7 @@ impl Repair<'_> {
                 Ok(false)
             }
             RowCheck::Different(reason) => {
-                handle.update(|status| status.repairs.count_failed_copy());
+                handle.update(|status| status.failed_copies += 1);
                 Err(Fault::Tampered(reason))
             }
         }
@@ -523,10 +571,7 @@ impl Repair<'_> {
             replica.is_some_and(catches_up) && handle.incarnation() == incarnation
         };
         while is_same() {
-            let progress = self.begin_phase(
-                RepairPhase::Comparing,
-                handle.status().repairs.copied_rows(),
-            );
+            let progress = self.begin_phase(RepairPhase::Comparing, handle.status().copied_rows);
             let check = replicas
                 .verifier()
                 .check_copy(handle, progress.clone())
@@ -543,34 +588,52 @@ impl Repair<'_> {
             if let Some(check) = check
                 && is_same()
             {
-                return handle.update(|status| status.rows.end_comparison(check));
+                return handle.update(|status| status.row_check = check);
             }
             replicas.runtime.sleep(REPAIR_RETRY).await;
         }
         // The repair broke off. If it continues, it needs another comparison.
-        handle.update(|status| status.rows.break_off_comparison());
+        handle.update(|status| {
+            if status.row_check == RowCheck::UnderWay {
+                status.row_check = RowCheck::Due;
+            }
+        });
     }
 
-    /// Ends the permit with which a failed step began, unless the source was only away. Returns whether
-    /// the failure leaves a source to its owner.
-    async fn end_failed_repair(self, fault: &Fault, had_permit: bool) -> bool {
-        if had_permit {
-            return !fault.is_absence() && self.end_permit().await.is_ok();
+    /// Tells a source what the copy at `index` may overwrite. Each copy needs this, because the agent
+    /// may still have the permission of a repair that never reached it.
+    async fn send_permission(self, index: Index, schema: &Schema) -> Result<(), Fault> {
+        let agent = self.handle.endpoint.agent();
+        let (Some(agent), true) = (agent, self.replicas.is_source(self.handle.id)) else {
+            return Ok(());
+        };
+        let status = self.handle.status();
+        let request = if status.may_overwrite {
+            SourceRequest::AllowRepair
+        } else if status.lacks_unlogged() {
+            SourceRequest::AllowRefill(self.refilled_tables(index, schema).await?)
+        } else {
+            SourceRequest::ForbidRepair
+        };
+        let sent = agent.ask_source(request).await.map(drop);
+        sent.map_err(|error| Fault::Failed(error.reason().to_owned()))
+    }
+
+    /// Ends the owner's permission for a copy, which has one attempt, if the failed step began with
+    /// that permission. Returns whether the failure leaves a source to its owner.
+    fn end_failed_repair(self, fault: &Fault, was_allowed: bool) -> bool {
+        if was_allowed {
+            self.handle.update(|status| status.may_overwrite = false);
         }
-        self.replicas.is_source(self.handle.id) && matches!(fault, Fault::Tampered(_))
-    }
-
-    fn has_permit(self) -> bool {
-        self.replicas.repair_permit(self.handle).is_some()
+        self.replicas.is_source(self.handle.id)
+            && (was_allowed || matches!(fault, Fault::Tampered(_)))
     }
 
     /// Returns the position from which a protected source replays the log. Fails with
     /// [`Fault::Tampered`] if only a copy could repair it.
     async fn position_to_replay(self) -> Result<ReplicaPosition, Fault> {
         let position = self.sender.known_position().await?;
-        if self.handle.status().rows.has_foreign_entries()
-            || !self.sender.positions().can_replay(&position)
-        {
+        if self.handle.status().ahead || !self.sender.positions().can_replay(&position) {
             return Err(Fault::Tampered(
                 "it cannot be repaired from the log".to_owned(),
             ));
@@ -578,8 +641,11 @@ impl Repair<'_> {
         if position.lacks_unlogged {
             return Box::pin(self.refill(position)).await;
         }
-        self.handle
-            .update(|status| status.rows.compare_instead_of_copy());
+        self.handle.update(|status| {
+            if std::mem::take(&mut status.must_copy) {
+                status.row_check = RowCheck::Due;
+            }
+        });
         Ok(position)
     }
 
@@ -597,7 +663,7 @@ impl Repair<'_> {
             // The database is no source any more, and would take the copy as a mirror.
             Ok(position) if position.applied == Index(0) => {
                 self.handle
-                    .update(|status| status.repairs.exhaust_copies(MANAGED_COPIES_MAX));
+                    .update(|status| status.failed_copies = MANAGED_COPIES_MAX);
                 self.position_to_replay().await
             }
             _ => self.copy().await,
@@ -611,26 +677,30 @@ impl Repair<'_> {
         let _deciding = self.replicas.deciding.lock().await;
         let status = handle.status();
         // The owner has decided while the failed step ran.
-        if self.has_permit() {
+        if status.may_overwrite {
             return;
         }
         if self.copies_managed()
-            && status.repairs.copying_after().is_none()
-            && status.repairs.failed_copies() < MANAGED_COPIES_MAX
+            && status.copying_after.is_none()
+            && status.failed_copies < MANAGED_COPIES_MAX
         {
-            handle.update(|status| status.repairs.count_failed_copy());
+            handle.update(|status| status.failed_copies += 1);
+            let reason = Some(reason.to_owned());
             self.replicas
                 .in_sync_set()
-                .log_out_of_sync(handle.id, reason.to_owned())
+                .log_state(handle.id, ReplicaState::OutOfSync, None, false, reason)
                 .await;
             return;
         }
         tracing::error!(database = self.replicas.log.database(), replica = %handle.id, "the source is out of sync: {reason}. {ADVICE}");
-        handle.update(|status| status.abandon_repair());
-        let reason = format!("{reason}. {ADVICE}");
+        handle.update(|status| {
+            status.failed_copies = 0;
+            (status.position, status.progress, status.copying_after) = (None, None, None)
+        });
+        let reason = Some(format!("{reason}. {ADVICE}"));
         self.replicas
             .in_sync_set()
-            .log_quarantined(handle.id, reason)
+            .log_state(handle.id, ReplicaState::Quarantined, None, false, reason)
             .await;
     }
 }

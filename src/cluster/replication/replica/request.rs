@@ -116,7 +116,7 @@ impl DeliveryBuilder<'_> {
     /// the answer to an earlier delivery was lost: then that delivery is repeated, since
     /// clients wait for its outcomes, and the answers of the other replicas may be lost too.
     fn resume_index(self, position: &ReplicaPosition) -> Index {
-        let heard = self.handle.status().deliveries.heard();
+        let heard = self.handle.status().heard;
         #[cfg(debug_assertions)]
         let heard = if pyql_base::runtime::Rule::Repeat.is_off() {
             None

@@ -170,9 +170,11 @@ impl Skipper<'_> {
     /// changed. There is nothing from which to repair these.
     pub(super) async fn skip_if_refused_again(self, request: &Apply, message: &str) {
         let applied = self.handle.applied();
-        let refusals = self
-            .handle
-            .update(|status| status.obstacles.count_refusal(applied));
+        let refusals = self.handle.update(|status| {
+            let (at, count) = status.refusals;
+            status.refusals = (applied, if at == applied { count + 1 } else { 1 });
+            status.refusals.1
+        });
         let mut indexes = request.entries.iter().map(|entry| entry.index);
         let is_new = indexes.all(|index| index > applied && !self.is_acknowledged(index, true));
         let _deciding = self.replicas.deciding.lock().await;
@@ -231,7 +233,7 @@ impl Skipper<'_> {
     /// being skipped.
     pub(super) async fn await_failure_scope(self, index: Index, id: TransactionId) -> FailureScope {
         self.handle
-            .update(|status| status.obstacles.note_poisoned(index, id));
+            .update(|status| status.poisoned = Some((index, id)));
         let first = self.failure_scope(index, id);
         while first == FailureScope::Unknown
             && !self.is_skipped(index, id)
@@ -274,7 +276,7 @@ impl Skipper<'_> {
             .collect();
         // Replicas that fail at different transactions must not wait for each other.
         let fails_later = |other: &ReplicaHandle| {
-            other.status().obstacles.poisoned().is_some_and(|poisoned| {
+            other.status().poisoned.is_some_and(|poisoned| {
                 poisoned > (index, id) && !self.is_skipped(poisoned.0, poisoned.1)
             })
         };
@@ -286,7 +288,7 @@ impl Skipper<'_> {
         }
         let everywhere = others
             .iter()
-            .all(|other| other.status().obstacles.poisoned() == Some((index, id)));
+            .all(|other| other.status().poisoned == Some((index, id)));
         if everywhere {
             FailureScope::Everywhere
         } else {

@@ -7,8 +7,15 @@
 use pyql_catalog::{Replica, ReplicaLocation, ReplicaState, Soundness};
 use pyql_types::id::ReplicaId;
 
-use super::InSyncSet;
 use super::position::PositionCheck;
+use super::{InSyncSet, ReplicaStatus, RowCheck};
+
+impl ReplicaStatus {
+    /// Whether this leader has a reason to doubt the replica's rows.
+    pub(super) fn is_suspect(&self) -> bool {
+        self.must_copy || self.ahead || matches!(self.row_check, RowCheck::Different(_))
+    }
+}
 
 impl InSyncSet<'_> {
     /// What the log is to record about the rows of a replica that enters a state.
@@ -18,22 +25,22 @@ impl InSyncSet<'_> {
             return Soundness::Unknown;
         };
         let status = handle.status();
-        let is_sound = match (state, status.rows.ahead_of()) {
+        let is_sound = match (state, status.ahead_of) {
             (ReplicaState::Followed, _) => false,
             (_, Some(index)) => return Soundness::Ahead(index),
             // An earlier leader has found this, and the replica has not answered since.
             _ if matches!(replica.soundness, Soundness::Ahead(_))
-                && status.deliveries.last_reported().is_none() =>
+                && status.last_reported.is_none() =>
             {
                 return replica.soundness;
             }
             (ReplicaState::OutOfSync, _) => replica.is_sound(),
-            (ReplicaState::CatchingUp, _) => replica.is_sound() || status.rows.is_rebuilt(),
+            (ReplicaState::CatchingUp, _) => replica.is_sound() || status.is_rebuilt,
             // A refill compares all rows of the source, and commits at once.
             (ReplicaState::Copying, _) => replica.is_sound() && status.lacks_unlogged(),
             _ => false,
         };
-        if is_sound && !status.rows.is_suspect() {
+        if is_sound && !status.is_suspect() {
             Soundness::Sound
         } else {
             Soundness::Unknown
@@ -45,10 +52,11 @@ impl InSyncSet<'_> {
         let is_suspect = |replica: &Replica| {
             let handle = self.replicas.handle(id);
             replica.soundness == Soundness::Sound
-                && handle.is_some_and(|handle| handle.status().rows.is_suspect())
+                && handle.is_some_and(|handle| handle.status().is_suspect())
         };
         if let Some(replica) = self.replicas.replica(id).filter(is_suspect) {
-            self.log_soundness(&replica, self.reason_of(id)).await;
+            let reason = self.reason_of(id);
+            self.log_state(id, replica.state, None, false, reason).await;
         }
     }
 
@@ -63,8 +71,8 @@ impl InSyncSet<'_> {
         }
         for other in replicas.handles().iter().filter(|other| other.id != source) {
             other.update(|status| {
-                status.rows.note_divergence();
-                status.rows.demand_comparison();
+                (status.must_copy, status.save_differences) = (true, true);
+                status.row_check = RowCheck::Due;
             });
         }
         true
@@ -77,14 +85,13 @@ impl PositionCheck<'_> {
     /// their leases have ended.
     pub(super) fn may_replace_others(self, replica: &Replica) -> bool {
         let replicas = self.replicas;
-        if !replica.is_sound() || self.handle.status().rows.is_suspect() {
+        if !replica.is_sound() || self.handle.status().is_suspect() {
             return false;
         }
         // Such a replica has later rows than the log.
         let is_ahead = |other: &Replica| {
             let handle = replicas.handle(other.id);
-            !other.is_sound()
-                || handle.is_some_and(|handle| handle.status().rows.ahead_of().is_some())
+            !other.is_sound() || handle.is_some_and(|handle| handle.status().ahead_of.is_some())
         };
         let missing = replicas.log.node.neighbours.missing();
         let is_missing = |other: &Replica| matches!(other.location, ReplicaLocation::Embedded(node) if missing.contains_key(&node));

@@ -85,7 +85,7 @@ impl SourceFirst<'_> {
     /// Whether another replica is known to have applied the entry at `index`.
     pub(super) fn is_accepted_elsewhere(self, index: Index) -> bool {
         let has_accepted = |other: &Arc<ReplicaHandle>| {
-            other.id != self.handle.id && other.last_reported() >= Some(index)
+            other.id != self.handle.id && other.status.lock().last_reported >= Some(index)
         };
         self.replicas.handles.load().values().any(has_accepted)
     }
@@ -157,9 +157,9 @@ impl SourceFirst<'_> {
                 .handle(other.id)
                 .map(|handle| handle.status())
                 .unwrap_or_default();
-            match status.deliveries.position() {
+            match status.position {
                 Some(position) if position.applied >= index => return Veto::TooLate,
-                Some(_) if status.deliveries.held_since() == Some(since) => {}
+                Some(_) if status.held_since == Some(since) => {}
                 _ => veto = Veto::NotYet,
             }
         }

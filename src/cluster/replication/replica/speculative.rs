@@ -64,7 +64,7 @@ impl Sender {
         let replicas = &self.replicas;
         let definition = replicas.definition()?;
         let replica = definition.replicas.get(&self.handle.id)?;
-        let position = self.handle.position()?;
+        let position = self.handle.status().position?;
         let is_ready = replica.state == ReplicaState::InSync
             && replica.incarnation == Some(position.incarnation)
             && definition.last_write <= position.applied;

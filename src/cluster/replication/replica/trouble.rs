@@ -16,13 +16,13 @@ impl Replicas {
     /// Records that a statement has failed, or waits, because of a replica's server.
     pub fn note_trouble(&self, handle: &ReplicaHandle, what: String) {
         let now = self.runtime.now();
-        handle.update(|status| status.obstacles.note_trouble(now, what));
+        handle.update(|status| status.trouble = Some((now, what)));
     }
 
     /// Describes the statements that an in-sync replica holds up, or has recently failed.
     pub fn trouble(self: &Arc<Self>, handle: &Arc<ReplicaHandle>) -> Option<String> {
         let now = self.runtime.now();
-        let noted = handle.status().obstacles.trouble();
+        let noted = handle.status().trouble;
         noted
             .filter(|(at, _)| now.since(*at) < FAILURE_REPORTED_FOR)
             .map(|(_, what)| what)

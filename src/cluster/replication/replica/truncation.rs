@@ -99,28 +99,21 @@ impl LogRetention<'_> {
 }
 
 fn embedded_needs(status: &ReplicaStatus, replica: &Replica, reach: LogExtent) -> Option<Index> {
-    let away = status
-        .deliveries
-        .last_reported()
-        .unwrap_or(Index(0))
-        .max(reach.away());
+    let away = status.last_reported.unwrap_or(Index(0)).max(reach.away());
     match replica.state {
         ReplicaState::InSync => {
-            let position = status.deliveries.position()?;
+            let position = status.position.as_ref()?;
             let needed = position.durable.min(position.applied);
             Some(
                 status
-                    .repairs
-                    .conversion()
+                    .conversion
+                    .as_ref()
                     .map_or(needed, |conversion| conversion.0.min(needed)),
             )
         }
         ReplicaState::Copying | ReplicaState::CatchingUp => {
-            let stands = status
-                .deliveries
-                .position()
-                .map(|position| position.durable);
-            Some(status.repairs.copying_after().or(stands).unwrap_or(away))
+            let stands = status.position.as_ref().map(|position| position.durable);
+            Some(status.copying_after.or(stands).unwrap_or(away))
         }
         _ => Some(away),
     }
@@ -135,7 +128,7 @@ fn external_needs(
     if replica.state != ReplicaState::InSync {
         return Some(reach.budget);
     }
-    let position = status.deliveries.position()?;
+    let position = status.position.as_ref()?;
     // A replica that has caught up lately has applied older entries within the window.
     let window = if replica.since <= reach.window {
         reach.window
@@ -152,7 +145,7 @@ fn external_needs(
         position.durable.max(bound),
         position.applied,
     ];
-    let converted = status.repairs.conversion().map(|conversion| conversion.0);
+    let converted = status.conversion.as_ref().map(|conversion| conversion.0);
     needs.into_iter().chain(converted).min()
 }
 
@@ -202,18 +195,19 @@ mod tests {
 
     /// The status of a replica that has applied everything.
     fn durable_at(durable: Index) -> ReplicaStatus {
-        let mut status = ReplicaStatus::default();
-        *status.deliveries.position_mut() = Some(ReplicaPosition {
-            incarnation: Incarnation(1),
-            applied: END,
-            durable,
-            checksum: 0,
-            term: Term(1),
-            schema: SchemaVersion(1),
-            is_damaged: false,
-            lacks_unlogged: false,
-        });
-        status
+        ReplicaStatus {
+            position: Some(ReplicaPosition {
+                incarnation: Incarnation(1),
+                applied: END,
+                durable,
+                checksum: 0,
+                term: Term(1),
+                schema: SchemaVersion(1),
+                is_damaged: false,
+                lacks_unlogged: false,
+            }),
+            ..ReplicaStatus::default()
+        }
     }
 
     #[test]

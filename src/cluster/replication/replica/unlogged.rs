@@ -10,12 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::error::Result as ErrorResult;
-use pyql_base::runtime::{Instant, Scaled};
+use pyql_base::runtime::Scaled;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{Replica, ReplicaState};
 use pyql_endpoint::{Fault, ReplicaPosition};
 use pyql_raft::command::{Batch, Command};
-use pyql_types::id::{Incarnation, Index, TableId};
+use pyql_types::id::{Index, TableId};
 use pyql_types::write::{Transaction, Write};
 
 use super::ReplicaStatus;
@@ -30,25 +30,9 @@ const RETURN_WAIT: Scaled = Scaled::from_secs(10);
 /// The pause after a failed refill, which has read all rows.
 const REFILL_RETRY: Duration = Duration::from_secs(10);
 
-/// What the leader has done about the unlogged rows that a source has lost.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct UnloggedLoss {
-    /// Since when the source waits for a replica that has the rows.
-    awaited_since: Option<Instant>,
-    /// The incarnation of the source for which the loss was logged.
-    truncated_for: Option<Incarnation>,
-}
-
-impl UnloggedLoss {
-    /// Records that the source no longer waits for another replica.
-    pub(super) fn stop_waiting(&mut self) {
-        self.awaited_since = None;
-    }
-}
-
 impl ReplicaStatus {
     pub(super) fn lacks_unlogged(&self) -> bool {
-        let position = self.deliveries.position();
+        let position = self.position.as_ref();
         position.is_some_and(|position| position.lacks_unlogged)
     }
 }
@@ -59,7 +43,7 @@ impl Repair<'_> {
         let Self {
             replicas, handle, ..
         } = self;
-        let is_sound = |replica: &Replica| replica.is_sound() && !handle.status().rows.is_suspect();
+        let is_sound = |replica: &Replica| replica.is_sound() && !handle.status().is_suspect();
         let Some(replica) = replicas.replica(handle.id).filter(is_sound) else {
             let reason = format!("{LACKS_UNLOGGED}, and its other tables may differ too");
             return Err(Fault::Tampered(reason));
@@ -69,7 +53,7 @@ impl Repair<'_> {
             let waits = || Fault::Unreachable(LACKS_UNLOGGED.to_owned());
             return is_given_up.then_some(position).ok_or_else(waits);
         }
-        handle.update(|status| status.unlogged.stop_waiting());
+        handle.update(|status| status.awaits_unlogged_since = None);
         match self.copy().await {
             // The source is as it was, so the failure casts no doubt on its rows.
             Err(fault) if !fault.is_absence() && !matches!(fault, Fault::Tampered(_)) => {
@@ -128,11 +112,11 @@ impl Sender {
     /// `false` while another replica may still bring their rows. Writes must be refused meanwhile.
     pub(super) async fn give_up_unlogged(&self, position: &ReplicaPosition) -> bool {
         let Self { replicas, handle } = self;
-        if handle.status().unlogged.truncated_for == Some(position.incarnation) {
+        if handle.status().truncated_for == Some(position.incarnation) {
             return true;
         }
         let now = replicas.runtime.now();
-        let since = handle.update(|status| *status.unlogged.awaited_since.get_or_insert(now));
+        let since = handle.update(|status| *status.awaits_unlogged_since.get_or_insert(now));
         let may_bring_rows = |other: &Replica| {
             let is_back = other.state == ReplicaState::CatchingUp;
             other.id != handle.id
@@ -160,8 +144,8 @@ impl Sender {
         replicas.acks.abandon();
         tracing::warn!(database = replicas.log.database(), replica = %handle.id, "{LACKS_UNLOGGED}, and no other replica has their rows, so they stay empty");
         handle.update(|status| {
-            status.unlogged.truncated_for = Some(position.incarnation);
-            status.unlogged.stop_waiting();
+            status.truncated_for = Some(position.incarnation);
+            status.awaits_unlogged_since = None;
         });
         true
     }

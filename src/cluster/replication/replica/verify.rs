@@ -241,14 +241,15 @@ impl Verifier<'_> {
             let passed = replicas.replica(replica.id).filter(has_stayed);
             if let Some(handle) = replicas.handle(replica.id) {
                 handle.update(|status| {
-                    status
-                        .rows
-                        .note_compared(passed.as_ref().and(replica.incarnation))
+                    status.compared_incarnation = passed.as_ref().and(replica.incarnation)
                 });
             }
             if passed.is_some_and(|replica| replica.is_uncompared()) {
                 tracing::info!(database = replicas.log.database(), replica = %replica.id, "a copy has passed its comparison");
-                replicas.in_sync_set().log_compared(replica.id).await;
+                let in_sync = replicas.in_sync_set();
+                in_sync
+                    .log_state(replica.id, ReplicaState::InSync, None, false, None)
+                    .await;
             }
         }
     }
@@ -488,7 +489,7 @@ impl Verifier<'_> {
             if self.was_taken_out_by_other(loser, round) {
                 continue;
             }
-            handle.update(|status| status.rows.demand_copy());
+            handle.update(|status| status.must_copy = true);
             let reason = self.reason(loser, *subject);
             // An unreadable file does not count as a divergence.
             self.replicas

@@ -24,7 +24,6 @@ use std::sync::Arc;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::SequenceValues;
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::{PrimaryKey, Schema};
 use pyql_engine::apply::{
     ApplyBatch, ApplyContent, ApplyEntry, PendingChange, SchemaWork, StepRows, checksum_after,
@@ -50,7 +49,6 @@ use self::published::{changes_source, may_publish};
 use self::refusal::Refusal;
 use super::connection::{Commit, Schemas, Server, WriteConnection, failed, unless_damaged};
 use super::findings::Finding;
-use super::saving::RowSaver;
 
 /// Called with a change before it becomes visible.
 pub type Announce<'a> = &'a mut (dyn FnMut(&PendingChange<'_>) + Send);
@@ -219,19 +217,14 @@ impl Writer {
     }
 
     /// Replaces all tables and the position by those of a copy.
-    pub async fn copy_in(
-        &mut self,
-        source: &mut dyn CopyReader,
-        permit: Option<&Permit>,
-        saver: &mut dyn RowSaver,
-    ) -> Result<(), StorageError> {
+    pub async fn copy_in(&mut self, source: &mut dyn CopyReader) -> Result<(), StorageError> {
         self.recover_position().await?;
         self.limit_lock_waits(&[]).await?;
         self.check_term()?;
         let old = (!self.is_damaged).then(|| Arc::clone(self.schema()));
         let mut done = self
             .session_to_replace()
-            .replace(old.as_deref(), source, permit, saver)
+            .replace(old.as_deref(), source)
             .await;
         self.recover_position().await?;
         if let Err(error) = &mut done {

@@ -7,18 +7,15 @@
 //!
 //! Views, functions and types cannot carry a mark. A source records their versions instead.
 
-mod displaced;
 mod names;
 
 use std::collections::BTreeMap;
 
-use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_macros::Msgpack;
 use pyql_types::id::TableId;
 use serde::{Deserialize, Serialize};
 
-pub use self::displaced::{Displaced, PERMIT_RECORD, Title};
 pub use self::names::{Footprint, NameClass, ObjectName, ReplicaKind, name_of_object};
 use crate::StorageError;
 
@@ -44,10 +41,9 @@ pub enum Mark {
 pub struct Inventory {
     /// The names that exist, by the engine's own rules for case.
     pub marks: BTreeMap<ObjectName, Mark>,
-    /// The permit of a mirror that has the [`PERMIT_RECORD`]. It may be left out if none of the names
-    /// exists.
-    #[serde(rename = "may_replace", with = "displaced::as_record")]
-    pub permit: Option<Permit>,
+    /// Whether the database has joined as a mirror with the option `replace`. It may be left
+    /// false if none of the names exists.
+    pub may_replace: bool,
 }
 
 /// The reason why pyql must leave an object alone. The advice never destroys data.
@@ -115,32 +111,19 @@ impl Inventory {
     }
 
     /// Checks schema changes, and returns the objects that a mirror must move aside first.
-    pub fn check_changes(&self, footprint: &Footprint) -> Result<Vec<Displaced>, Conflict> {
+    pub fn check_changes(&self, footprint: &Footprint) -> Result<Vec<ObjectName>, Conflict> {
         for name in &footprint.used {
             if footprint.tables.contains(name) || self.mark(name) == Some(Mark::Foreign) {
                 self.check_table(name)?;
             }
         }
         let is_mirror = matches!(footprint.kind, ReplicaKind::Mirror(_));
-        let mut in_the_way = Vec::new();
-        for name in self.taken(footprint) {
-            if !is_mirror {
-                return Err(Conflict::Taken(name.clone()));
-            }
-            // Restoring an older dump leaves the tables behind that pyql has created since.
-            in_the_way.push(self.displace(name, self.owns(name))?);
+        // Restoring an older dump leaves the tables behind that pyql has created since.
+        let may_move = |name: &ObjectName| is_mirror && (self.may_replace || self.owns(name));
+        match self.taken(footprint).find(|name| !may_move(name)) {
+            Some(name) => Err(Conflict::Taken(name.clone())),
+            None => Ok(self.taken(footprint).cloned().collect()),
         }
-        Ok(in_the_way)
-    }
-
-    /// Decides whether a mirror may move an object aside.
-    fn displace(&self, name: &ObjectName, is_own: bool) -> Result<Displaced, Conflict> {
-        let title = match &self.permit {
-            _ if is_own => Title::Own,
-            Some(permit) => Title::Permitted(permit),
-            None => return Err(Conflict::Taken(name.clone())),
-        };
-        Ok(Displaced::new(name.clone(), title))
     }
 
     /// Checks a copy that needs the names `new`, into a mirror that uses the names `old`. Returns the
@@ -149,7 +132,7 @@ impl Inventory {
         &self,
         old: &[ObjectName],
         new: &[ObjectName],
-    ) -> Result<Vec<Displaced>, Conflict> {
+    ) -> Result<Vec<ObjectName>, Conflict> {
         let mut in_the_way = Vec::new();
         for name in new {
             let is_own = match self.mark(name) {
@@ -159,7 +142,10 @@ impl Inventory {
                 Some(Mark::Labelled) => old.is_empty() || old.contains(name),
                 Some(Mark::Foreign | Mark::Unknown) => false,
             };
-            in_the_way.push(self.displace(name, is_own)?);
+            if !is_own && !self.may_replace {
+                return Err(Conflict::Taken(name.clone()));
+            }
+            in_the_way.push(name.clone());
         }
         Ok(in_the_way)
     }

@@ -12,7 +12,6 @@ use pyql_catalog::server_statistics::ServerStatistics;
 use pyql_catalog::source::{Phase, Source};
 use pyql_introspection::access::Logins;
 use pyql_introspection::definitions::Definitions;
-use pyql_introspection::parts::PartChange;
 use pyql_macros::Msgpack;
 use pyql_types::digest::Digest;
 use pyql_types::id::{Index, SchemaVersion, TableId};
@@ -24,7 +23,6 @@ use super::maintenance::{Maintenance, ServerMessage};
 use crate::StorageError;
 use crate::ownership::{Inventory, ObjectName};
 use crate::release::Losses;
-use crate::server_catalog::ServerCatalog;
 use pyql_catalog::server_objects::{DescribedExtension, ExtensionTrial};
 
 /// A request of the leader to the agent of an external replica.
@@ -62,7 +60,7 @@ pub enum SourceRequest {
     },
     /// Makes the release of a replica that pyql has filled remove the database's identity, too.
     LeaveNoTrace,
-    /// How a leader of 0.6.0 asks for a repair. It is refused, since it is no permit.
+    /// Lets the next copy overwrite the rows that differ.
     AllowRepair,
     /// A step that is refused if the source has seen a higher number.
     Switch(u64, SwitchStep),
@@ -70,20 +68,13 @@ pub enum SourceRequest {
     Inventory(Vec<ObjectName>),
     /// Opens a snapshot for the rows of materialized views, and leaves the other snapshot open.
     OpenViewSnapshot(Arc<Schema>),
-    /// Records the [permit](pyql_catalog::permit) of `--replace` in a mirror, or with `false` ends it.
-    #[serde(rename = "AllowReplace")]
-    RecordPermit(bool),
+    /// Records whether a mirror may move its owner's objects aside.
+    AllowReplace(bool),
     /// Fails with [`SourceError::Refused`] if a repair with this schema would touch a table of the owner.
     CheckRepair(Arc<Schema>),
-    /// Fails with [`SourceError::Refused`] if the source is a replica, and one of its tables has a
-    /// column that pyql lacks.
+    /// Fails with [`SourceError::Refused`] if the source is a replica, and another program has changed
+    /// its partitions, columns, views, routines, types or sequences.
     CheckDrift,
-    /// Answered by [`SourceAnswer::DirectChanges`]. An agent of 0.6.0 lacks it, and the next two.
-    DirectChanges,
-    /// Tells the source which of its direct changes are followed.
-    NoteFollowed(Followed),
-    /// Like [`SourceRequest::Logins`], without passwords. It needs no authentication query.
-    Roles,
     /// Fails with [`SourceError::Refused`] if a restore may have taken back entries up to this index.
     CheckUnrestored(Index),
     /// Stores the endpoint id and a description of each other replica of the data cluster.
@@ -101,14 +92,12 @@ pub enum SourceRequest {
     Published,
     /// Asks a mirror for [`SourceAnswer::Losses`].
     RehearseRelease,
-    /// Answered by [`SourceAnswer::Catalog`]. An agent of 0.6.0 fails.
-    ListCatalog,
     /// Answered by [`SourceAnswer::Originals`] for the tables of the schema.
     Originals(Arc<Schema>),
     /// Asks for the [`SourceAnswer::Findings`] of a restore in place that leads from the first schema to
     /// the second.
     RestoreLosses([Arc<Schema>; 2]),
-    /// How a leader of 0.6.0 asks for a refill of unlogged tables. It is refused, since it is no permit.
+    /// Lets the next copy overwrite these tables, if the source lacks the rows of its unlogged tables.
     AllowRefill(BTreeSet<TableId>),
     /// Answered by [`SourceAnswer::IsLocked`], also for a mirror.
     ProbeLock(LockProbe),
@@ -127,7 +116,7 @@ pub enum SourceRequest {
     /// Answered by [`SourceAnswer::Extensions`], or by [`SourceAnswer::Done`] if the engine has no
     /// extensions. It changes nothing.
     TryExtension(ExtensionTrial),
-    /// A leader of 0.6.0 sends this before it copies managed tables. It changes nothing.
+    /// Ends a permission that no copy has used.
     ForbidRepair,
 }
 
@@ -233,41 +222,6 @@ pub struct Suspension {
     pub next_key: u64,
 }
 
-/// The parts of a source's catalog that differ from the last state seen.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Msgpack)]
-pub struct DirectChanges {
-    /// The version of the schema that the source has applied.
-    pub schema: SchemaVersion,
-    /// The changes, in the order of their ids.
-    pub changes: Vec<PartChange>,
-}
-
-/// The parameters of [`SourceRequest::NoteFollowed`].
-#[derive(Clone, Debug, Serialize, Deserialize, Msgpack)]
-pub struct Followed {
-    /// The changes that need not be reported again.
-    pub changes: DirectChanges,
-    /// If the next schema entry [follows](follows_direct_changes) them: the tables that it adds, which
-    /// are fenced now, and those that it gives up. `None` if they need no entry.
-    pub tables: Option<[Arc<Schema>; 2]>,
-}
-
-/// Whether a log entry that begins with these changes follows direct changes of the source in
-/// `database`. That source has them already, and all other replicas make them.
-pub fn follows_direct_changes(
-    database: uuid::Uuid,
-    before: &Schema,
-    changes: &[SchemaChange],
-) -> bool {
-    let Some(SchemaChange::Source(Some(first))) = changes.first() else {
-        return false;
-    };
-    let mut sources = std::iter::once(first).chain(&first.share.later);
-    let new = sources.find(|source| source.database == database);
-    new.zip(before.source_in(database))
-        .is_some_and(|(new, old)| new.carried.followed > old.carried.followed)
-}
-
 /// Whether the changes of a log entry describe what other programs have already done to the source.
 /// Such an entry begins by passing through [`Phase::Importing`]. The source only records the new
 /// schema, and all other replicas must be copied.
@@ -358,8 +312,6 @@ pub enum SourceAnswer {
     Changes(Page),
     /// Which of the requested names exist, and who owns them.
     Inventory(Inventory),
-    /// What other programs have changed in the source's catalog.
-    DirectChanges(DirectChanges),
     /// The answer to [`SwitchStep::Suspend`].
     Suspended(Suspension),
     /// The rows of a view.
@@ -372,8 +324,6 @@ pub enum SourceAnswer {
     Published(BTreeMap<String, bool>),
     /// What a mirror would lack after a release.
     Losses(Losses),
-    /// The objects of a PostgreSQL database. It is empty for the other engines.
-    Catalog(ServerCatalog),
     /// The definitions of the requested tables that the source has.
     Originals(BTreeMap<TableId, Original>),
     /// The [statements](SourceDefinitions::statements) for the tables and views that the source has.
@@ -614,7 +564,6 @@ impl SourceRequest {
                 | SourceRequest::Maintain(_)
                 | SourceRequest::TryExtension(_)
                 | SourceRequest::RehearseRelease
-                | SourceRequest::ListCatalog
                 | SourceRequest::Refill(_)
                 | SourceRequest::Enlist { .. }
                 | SourceRequest::Snapshot(

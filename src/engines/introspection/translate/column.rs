@@ -13,23 +13,6 @@ use crate::{Column, Table};
 pub const MYSQL_RANDOM_UUID: &str = "lower(concat(hex(random_bytes(4)), '-', hex(random_bytes(2)), '-4', substr(hex(random_bytes(2)), 2), '-', \
     hex(8 + ascii(random_bytes(1)) % 4), substr(hex(random_bytes(2)), 2), '-', hex(random_bytes(6))))";
 
-/// The same in SQLite's SQL.
-pub const SQLITE_RANDOM_UUID: &str = "lower(hex(randomblob(4)) || '-' || hex(randomblob(2)) || '-4' || substr(hex(randomblob(2)), 2) || '-' \
-    || substr('89ab', 1 + (random() & 3), 1) || substr(hex(randomblob(2)), 2) || '-' || hex(randomblob(6)))";
-
-/// A random number from 0 up to 1, of 53 bits, in SQLite's SQL.
-pub const SQLITE_RANDOM: &str = "((random() & 9007199254740991) / 9007199254740992.0)";
-
-/// 32 random hexadecimal digits in SQLite's SQL.
-pub const SQLITE_RANDOM_DIGITS: &str = "lower(hex(randomblob(16)))";
-
-/// The random defaults that pyql writes into a SQLite file, each with its type and its original.
-const SQLITE_RANDOM_DEFAULTS: [(&str, Type, &str); 3] = [
-    (SQLITE_RANDOM_UUID, Type::Text, "gen_random_uuid()::text"),
-    (SQLITE_RANDOM, Type::Float8, "random()"),
-    (SQLITE_RANDOM_DIGITS, Type::Text, "md5(random()::text)"),
-];
-
 /// The words and numbers of an expression, however a server of MySQL prints it.
 fn words(sql: &str) -> Vec<&str> {
     let all = sql.split(|character: char| !character.is_alphanumeric() && character != '_');
@@ -71,13 +54,6 @@ pub fn index_key(sql: &str, dialect: Dialect, table: &Table) -> Option<String> {
 
 /// Translates the default of a column of this type.
 pub fn default(sql: &str, dialect: Dialect, ty: &Type) -> Option<String> {
-    let is_written =
-        |written: &str| sql.trim_matches(['(', ')']) == written.trim_matches(['(', ')']);
-    for (written, result, original) in SQLITE_RANDOM_DEFAULTS {
-        if dialect == Dialect::Sqlite && *ty == result && is_written(written) {
-            return Some(original.to_owned());
-        }
-    }
     let is_random_uuid = words(sql) == words(MYSQL_RANDOM_UUID);
     let sql = if is_random_uuid { "uuid()" } else { sql };
     translate(sql, dialect, Place::Table, None, &|scope, term| {

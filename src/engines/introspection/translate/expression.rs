@@ -175,7 +175,6 @@ impl Scope<'_> {
                 _,
             ) => self.comparison(left, &sign, right),
             (Binary::Spaceship, _) => self.comparison(left, SAME, right),
-            (Binary::Glob, _) => self.glob(left, right),
             (Binary::StringConcat, _) => self.concatenated(&self.terms([left, right])?),
             (Binary::Plus | Binary::Minus, Expr::Interval(interval)) => {
                 self.shifted(left, &sign, interval)

@@ -29,8 +29,7 @@ mod trigger;
 mod write;
 
 pub use self::column::{
-    MYSQL_RANDOM_UUID, SQLITE_RANDOM, SQLITE_RANDOM_DIGITS, SQLITE_RANDOM_UUID, bytes, condition,
-    constant, default, generated, index_key,
+    MYSQL_RANDOM_UUID, bytes, condition, constant, default, generated, index_key,
 };
 pub use self::parse::Dialect;
 pub use self::translator::Translator;

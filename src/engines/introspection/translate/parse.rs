@@ -317,9 +317,7 @@ impl Rules for Grammar {
             Token::Lt | Token::LtEq | Token::Gt | Token::GtEq if !self.is_mysql => ABOVE_EQUALITY,
             _ if self.is_mysql && is_predicate && is_negated => NEGATED_PREDICATE,
             _ if self.is_mysql && is_predicate => ABOVE_EQUALITY,
-            _ if !self.is_mysql && (is_word(next, "isnull") || is_word(operator, "glob")) => {
-                EQUALITY
-            }
+            _ if !self.is_mysql && is_word(next, "isnull") => EQUALITY,
             _ => return None,
         }))
     }
@@ -356,32 +354,7 @@ impl Rules for Grammar {
         if !self.is_mysql && take_word(parser, "is") {
             return Some(sqlite_is(parser, Box::new(left.clone())));
         }
-        let is_negated = !self.is_mysql && parser.parse_keywords(&[Keyword::NOT, Keyword::GLOB]);
-        if is_negated || !self.is_mysql && take_word(parser, "glob") {
-            return Some(sqlite_glob(parser, Box::new(left.clone()), is_negated));
-        }
         self.stock().parse_infix(parser, left, rank)
-    }
-}
-
-/// Parses the pattern after SQLite's GLOB or NOT GLOB.
-fn sqlite_glob(
-    parser: &mut Parser<'_>,
-    left: Box<Expr>,
-    is_negated: bool,
-) -> Result<Expr, ParserError> {
-    let test = Expr::BinaryOp {
-        left,
-        op: BinaryOperator::Glob,
-        right: Box::new(parser.parse_subexpr(EQUALITY)?),
-    };
-    Ok(if is_negated { not(test) } else { test })
-}
-
-fn not(test: Expr) -> Expr {
-    Expr::UnaryOp {
-        op: UnaryOperator::Not,
-        expr: Box::new(test),
     }
 }
 
@@ -405,5 +378,12 @@ fn sqlite_is(parser: &mut Parser<'_>, left: Box<Expr>) -> Result<Expr, ParserErr
             right,
         },
     };
-    Ok(if is_negated { not(test) } else { test })
+    Ok(if is_negated {
+        Expr::UnaryOp {
+            op: UnaryOperator::Not,
+            expr: Box::new(test),
+        }
+    } else {
+        test
+    })
 }

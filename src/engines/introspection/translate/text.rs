@@ -91,19 +91,6 @@ impl Scope<'_> {
         }))
     }
 
-    /// Translates SQLite's GLOB, if its pattern is a constant that LIKE can express.
-    pub(super) fn glob(self, value: &Expr, pattern: &Expr) -> Translated<Term> {
-        let value = self.text(&self.term(value)?)?;
-        let pattern = self.term(pattern)?;
-        match pattern.constant.as_deref().and_then(like_pattern) {
-            Some(like) => Ok(Term::condition(format!(
-                "{value}::text LIKE {}",
-                quote_literal(&like)
-            ))),
-            None => differs(format!("GLOB {pattern}")),
-        }
-    }
-
     /// Translates a call; `None` if the function is not among those for texts.
     pub(super) fn text_function(self, name: &str, arguments: &[Term]) -> Translated<Option<Term>> {
         let is_mysql = self.is_mysql();
@@ -235,26 +222,4 @@ fn at_least_zero(count: &Term) -> String {
         Some(count) => count.max(0).to_string(),
         None => format!("CASE WHEN {count} < 0 THEN 0 ELSE {count} END"),
     }
-}
-
-/// Converts a pattern of GLOB to one of LIKE; `None` if it has a choice between characters.
-fn like_pattern(glob: &str) -> Option<String> {
-    let mut pattern = String::new();
-    let mut rest = glob.chars();
-    while let Some(character) = rest.next() {
-        let plain = match character {
-            '*' | '?' => {
-                pattern.push(if character == '*' { '%' } else { '_' });
-                continue;
-            }
-            '[' => match (rest.next()?, rest.next()?) {
-                (only, ']') if only != '^' => only,
-                _ => return None,
-            },
-            other => other,
-        };
-        pattern.extend("%_\\".contains(plain).then_some('\\'));
-        pattern.push(plain);
-    }
-    Some(pattern)
 }

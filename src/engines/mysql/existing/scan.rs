@@ -118,42 +118,25 @@ async fn default(
     table: &ListedTable,
     field: &ListedColumn,
 ) -> Result<Option<Vec<u8>>> {
-    let shown_float = if field.base == "float" {
-        field.constant().and_then(float)
-    } else {
-        None
-    };
-    if !field.has_doubtful_default() && shown_float.is_none() {
+    if !field.has_doubtful_default() {
         return Ok(None);
     }
-    let mut default = format!("DEFAULT(t.{})", backquoted(&field.name));
-    if shown_float.is_some() {
-        // The server prints only six digits of a FLOAT.
-        default = format!("CAST({default} AS DOUBLE)");
-    }
+    let column = backquoted(&field.name);
     let table = backquoted(&table.name);
     let mut rows = session
-        .fetch(&format!("SELECT {default} FROM {table} AS t LIMIT 1"))
+        .fetch(&format!("SELECT DEFAULT({column}) FROM {table} LIMIT 1"))
         .await?;
     if rows.is_empty() {
         rows = session
             .fetch(&format!(
-                "SELECT {default} FROM (SELECT 1) AS one LEFT JOIN {table} AS t ON false"
+                "SELECT DEFAULT(t.{column}) FROM (SELECT 1) AS one LEFT JOIN {table} AS t ON false"
             ))
             .await?;
     }
-    let found = rows.first().and_then(|row| row.bytes(0));
-    Ok(match shown_float {
-        Some(shown) => {
-            let exact = found.and_then(float).filter(|exact| *exact != shown);
-            exact.map(|exact| exact.to_string().into_bytes())
-        }
-        None => found.map(<[u8]>::to_vec),
-    })
-}
-
-fn float(text: &[u8]) -> Option<f32> {
-    str::from_utf8(text).ok()?.parse().ok()
+    Ok(rows
+        .first()
+        .and_then(|row| row.bytes(0))
+        .map(<[u8]>::to_vec))
 }
 
 /// The condition that a date is in the calendar.

@@ -9,7 +9,6 @@ pub(super) mod read_back;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use pyql_catalog::consent::COLUMNS;
 use pyql_catalog::generated::repeats_primary_key;
 use pyql_catalog::schema::{
     Action, Check, CommentTarget, ForeignKey, Index, IndexKey, Schema, Sequence, Table,
@@ -170,7 +169,7 @@ impl Ordinary {
                 self.others.len(),
                 self.table.columns[*first].name
             );
-            losses.add(COLUMNS, &name, text);
+            losses.add("columns", &name, text);
         }
     }
 

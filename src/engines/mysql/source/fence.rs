@@ -6,7 +6,6 @@
 //! Not handled: TRUNCATE and other DDL, which fire no trigger. They are noticed afterwards.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use pyql_catalog::schema::{Namespace, Schema, Table};
 use pyql_db_server::connection::Result;
@@ -24,10 +23,7 @@ use serde::{Deserialize, Serialize};
 
 use super::connection::{AFTER_SETTINGS, SourceConnection};
 use crate::column_types::Literal;
-use crate::config::Config;
 use crate::errors::error_number;
-use crate::session::NO_SUCH_SESSION;
-use crate::writing::mirror_lock;
 
 /// The beginning of the names of the write fence's triggers, after the prefix of the shard's tables.
 const PREFIX: &str = "guard_";
@@ -40,21 +36,6 @@ pub(super) const EVENTS: [&str; 3] = ["INSERT", "UPDATE", "DELETE"];
 
 /// The lock that a session holds while it writes for a data cluster.
 const WRITER_LOCK: &str = "source";
-
-/// The lock of a proxy that is about to write.
-const START_LOCK: &str = "start";
-
-/// FROM and WHERE for the other sessions that write, or are about to. Any user can take their locks, so
-/// only the sessions of pyql's user count.
-fn writers(config: &Config) -> String {
-    let [writer, start] = [WRITER_LOCK, START_LOCK].map(|lock| lock_name(config.shard, lock));
-    format!(
-        "FROM information_schema.processlist WHERE id <> connection_id() \
-         AND user = (SELECT user FROM information_schema.processlist WHERE id = connection_id()) \
-         AND id IN (is_used_lock({writer}), is_used_lock({start}), is_used_lock({}))",
-        mirror_lock(config)
-    )
-}
 
 /// The expression for the name of one of a shard's locks.
 pub(super) fn lock_name(shard: Shard, lock: &str) -> String {
@@ -297,26 +278,6 @@ impl WriteFence for SourceConnection {
         let lock = lock_name(self.config.shard, WRITER_LOCK);
         let sql = format!("SELECT is_used_lock({lock})");
         Ok(state::number(self, &sql).await?.is_some())
-    }
-
-    async fn watch_writers(&mut self) -> Result<Option<Duration>> {
-        let start = lock_name(self.config.shard, START_LOCK);
-        self.run(&format!("DO get_lock({start}, 0)")).await?;
-        let sql = format!("SELECT min(time) {}", writers(&self.config));
-        let seconds = state::number(self, &sql).await?;
-        Ok(seconds.map(|seconds| Duration::from_secs(seconds.max(0).cast_unsigned())))
-    }
-
-    async fn end_writers(&mut self) -> Result<()> {
-        let sql = format!("SELECT id {}", writers(&self.config));
-        for writer in self.records(&sql).await? {
-            let id: u64 = writer.parsed(0)?;
-            match self.run(&format!("KILL {id}")).await {
-                Err(error) if error_number(&error) != Some(NO_SUCH_SESSION) => return Err(error),
-                _ => {}
-            }
-        }
-        Ok(())
     }
 
     async fn set_aside(&mut self, schema: &Schema) -> Result<Vec<String>> {

@@ -6,7 +6,6 @@ use pyql_binder::constant_context;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::named::{NamedObject, ObjectChange};
 use pyql_catalog::properties::Properties;
-use pyql_catalog::routine::Routine;
 use pyql_catalog::schema::{CommentTarget, Namespace, Schema, Sequence, Table};
 use pyql_expression::context::Context;
 use pyql_expression::function::definitions;
@@ -68,13 +67,6 @@ impl<'a> Generator<'a> {
         })
     }
 
-    fn create_routine(&self, routine: &Routine) -> Translation<Vec<String>> {
-        let server = (self.roles, &self.context);
-        let mut statements = super::put_routine(routine, self.step(), self.roles, &self.context);
-        statements.extend(privileges::give_definer(routine, self.schema, server)?);
-        Ok(statements)
-    }
-
     fn create_object(&self, part: Part) -> Translation<Option<Vec<String>>> {
         let schema = self.schema;
         let context = &self.context;
@@ -97,16 +89,17 @@ impl<'a> Generator<'a> {
             Part::Type(id) => schema
                 .types
                 .get(&id)
-                .map(|user| vec![types::create(user, self.schema, context)]),
+                .map(|user| vec![types::create(user, context)]),
             Part::DomainCheck(domain, id) => schema.types.get(&domain).map(|user| {
                 let checks = user.checks.iter().filter(|check| check.id == id);
                 checks
                     .map(|check| types::add_check(user, check, context))
                     .collect()
             }),
-            Part::Routine(id) => (schema.routines.get(&id))
-                .map(|routine| self.create_routine(routine))
-                .transpose()?,
+            Part::Routine(id) => {
+                let routine = schema.routines.get(&id);
+                routine.map(|routine| super::put_routine(routine, step, self.roles, context))
+            }
             Part::Sequence(id) => schema
                 .sequences
                 .get(&id)
@@ -243,10 +236,19 @@ impl<'a> Generator<'a> {
             return vec![constraint()];
         };
         let create = definitions::index(context, id).unwrap_or_default();
+        // An index that is built in advance gets its storage parameters afterwards.
+        let on = CommentTarget::Relation(id);
+        let plain = if schema.properties.contains_key(&on) {
+            let mut plain = Schema::clone(schema);
+            plain.properties.remove(&on);
+            definitions::index(&constant_context(&Arc::new(plain)), id).unwrap_or_default()
+        } else {
+            create.clone()
+        };
         if !index.constraint {
-            vec![adopting(table, &index.name, &create, &create)]
+            vec![adopting(table, &index.name, &plain, &create)]
         } else if is_attachable(schema, table, index) {
-            let add = adopting(table, &index.name, &create, &constraint());
+            let add = adopting(table, &index.name, &plain, &constraint());
             vec![add, attaching(table, index)]
         } else {
             vec![constraint()]
@@ -382,15 +384,9 @@ pub(crate) fn creation(schema: &Schema, roles: &ServerRoles) -> Creation {
             // An object that the source still has keeps its grants and comments.
             (_, None) if part.phase(schema) == Phase::Remarks => continue,
             (Part::Routine(id), _) => {
-                let routine = &schema.routines[&id];
-                let context = &generator.context;
-                let create = objects::create_unowned_routine(routine, context);
-                let create = create.replacen(" OR REPLACE", "", 1);
-                let given = privileges::give_definer(routine, schema, (roles, context));
-                or_failure(given.map(|give| match give {
-                    Some(give) => format!("{create}; {give}"),
-                    None => create,
-                }))
+                let create =
+                    objects::create_unowned_routine(&schema.routines[&id], &generator.context);
+                create.replacen(" OR REPLACE", "", 1)
             }
             _ => or_failure(generator.create(part)),
         };

@@ -52,7 +52,6 @@ pub(crate) fn translate(step: SchemaStep<'_>, server: &ServerRoles) -> Translati
     let mut out = Alteration::default();
     let before = step.before;
     let context = &described(step);
-    privileges::expect_definer_owner(step, (server, context))?;
     match step.change {
         change if types::follows_definition(change, before) => {}
         Change::CreateNamespace(new) => out.now = vec![create_namespace(*new, before)],
@@ -523,27 +522,12 @@ fn missing_rows(extension: &Extension) -> impl Iterator<Item = (String, String)>
 /// Adds the rows that users have added to the configuration tables of an extension in the source.
 pub(crate) fn configure_extension(extension: &Extension) -> Vec<String> {
     // The source has the rows, so its user needs no privilege to insert them.
-    let insert = |(table, rows): (String, String)| {
-        let raise = raise_sequences(&table);
+    let insert = |(table, rows)| {
         block(&format!(
-            "IF EXISTS ({rows}) THEN INSERT INTO {table} {rows} ON CONFLICT DO NOTHING; {raise} END IF;"
+            "IF EXISTS ({rows}) THEN INSERT INTO {table} {rows} ON CONFLICT DO NOTHING; END IF;"
         ))
     };
     missing_rows(extension).map(insert).collect()
-}
-
-/// PL/pgSQL that moves the sequences of a table's columns past its rows, as far as the user may.
-fn raise_sequences(table: &str) -> String {
-    let table = quote_literal(table);
-    format!(
-        "DECLARE counted record; BEGIN FOR counted IN SELECT attname, s.oid::regclass AS name FROM pg_catalog.pg_attrdef d \
-         JOIN pg_catalog.pg_attribute ON (attrelid, attnum) = (adrelid, adnum) AND atttypid IN (20, 21, 23) \
-         JOIN pg_catalog.pg_depend ON (classid, objid) = (d.tableoid, d.oid) \
-         JOIN pg_catalog.pg_class s ON (s.tableoid, s.oid) = (refclassid, refobjid) AND relkind = 'S' WHERE adrelid = {table}::regclass \
-         LOOP EXECUTE pg_catalog.format('SELECT pg_catalog.setval(%L, max(%I)) FROM %s HAVING max(%2$I) >= (SELECT last_value FROM %1$s)', \
-         counted.name, counted.attname, {table}); END LOOP; \
-         EXCEPTION WHEN insufficient_privilege OR numeric_value_out_of_range THEN END;"
-    )
 }
 
 /// A query that has a row if the server lacks some of these rows. `None` if there are none.

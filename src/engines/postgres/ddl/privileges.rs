@@ -6,10 +6,8 @@
 
 use std::collections::BTreeSet;
 
-use pyql_catalog::change::SchemaChange;
-use pyql_catalog::object_privileges::{DefaultGrants, ObjectPrivileges, Policy, PrivilegeChange};
+use pyql_catalog::object_privileges::{DefaultGrants, ObjectPrivileges, Policy};
 use pyql_catalog::privilege::{Grants, Kind, Privileges, Role};
-use pyql_catalog::routine::Routine;
 use pyql_catalog::schema::{Namespace, Schema, Table};
 use pyql_catalog::source::Phase;
 use pyql_expression::context::Context;
@@ -193,8 +191,15 @@ pub(super) fn translate(
 
     let mut changes = Vec::new();
     for (column, change) in grant_changes(oid, *kind, step, [old, new]) {
-        let Some(column) = column_clause(oid, column, schema) else {
-            continue;
+        let column = match column {
+            Some(id) => match schema
+                .heading(TableId(oid))
+                .and_then(|table| table.column(id))
+            {
+                Some(column) => format!(" ({})", quote(&column.name)),
+                None => continue,
+            },
+            None => String::new(),
         };
         changes.push(statement(
             &change.start(&column, on),
@@ -208,56 +213,6 @@ pub(super) fn translate(
         statements.append(&mut changes);
     }
     Ok(())
-}
-
-/// What follows a privilege on a column, or on the whole object. `None` if the column is gone.
-fn column_clause(oid: u32, column: Option<ColumnId>, schema: &Schema) -> Option<String> {
-    let Some(id) = column else {
-        return Some(String::new());
-    };
-    let column = schema.heading(TableId(oid))?.column(id)?;
-    Some(format!(" ({})", quote(&column.name)))
-}
-
-/// Repeats the grants and policies of an object that name users, for those whom the server has got since.
-/// It takes no privilege away.
-pub(crate) fn repetition(
-    oid: u32,
-    schema: &Schema,
-    server: &ServerRoles,
-    context: &Context,
-) -> Vec<String> {
-    let access = Access::of(oid, schema, server);
-    let granted = Securable::find(oid, schema, context).and_then(|object| object.granted);
-    let (Some((kind, on, owner)), true) = (granted, access.is_ready()) else {
-        return Vec::new();
-    };
-    let is_user = |role: &Role| matches!(role, Role::User(_));
-    let mut statements = Vec::new();
-    let columns = access.privileges.columns.keys().copied().map(Some);
-    for column in [None].into_iter().chain(columns) {
-        let Some(clause) = column_clause(oid, column, schema) else {
-            continue;
-        };
-        let mut grants = access.grants(kind, column);
-        grants
-            .0
-            .retain(|grant| is_user(&grant.grantee) && !access.is_owners_alias(grant.grantee));
-        for change in additions(&Grants::default(), &grants) {
-            let start = change.start(&clause, &on);
-            statements.push(statement(&start, &change, &owner, access.roles));
-        }
-    }
-    if let Some(table) = schema.table(TableId(oid)) {
-        for (policy, roles) in access.policies() {
-            if policy.roles.iter().any(is_user)
-                && let Some(create) = objects::create_policy(policy, &roles, table, context)
-            {
-                statements.extend([drop_policy(policy, table), create]);
-            }
-        }
-    }
-    statements
 }
 
 /// Revokes what the server's default privileges may have given on an object that it has just created.
@@ -586,47 +541,7 @@ pub(crate) fn is_ready(oid: u32, schema: &Schema, server: &ServerRoles) -> bool 
     Access::of(oid, schema, server).is_ready()
 }
 
-/// The statement that gives a new SECURITY DEFINER routine to its owner, unless the agent's role stands for
-/// that owner. Without it, whoever may call the routine would have the agent's privileges.
-pub(super) fn give_definer(
-    routine: &Routine,
-    schema: &Schema,
-    (server, context): (&ServerRoles, &Context),
-) -> Translation<Option<String>> {
-    let access = Access::of(routine.id.0, schema, server);
-    if !routine.options.is_security_definer || server.is_database_owner(access.privileges.owner) {
-        return Ok(None);
-    }
-    let owner = access.owner();
-    let owner = owner.ok_or("a SECURITY DEFINER routine whose owner the server lacks")?;
-    let signature = objects::signature(routine, context);
-    Ok(Some(format!("ALTER {signature} OWNER TO {owner}")))
-}
-
-/// Refuses a change after which a source would run a SECURITY DEFINER routine as another role than pyql does.
-pub(super) fn expect_definer_owner(
-    step: SchemaStep<'_>,
-    (server, context): (&ServerRoles, &Context),
-) -> Translation<()> {
-    let owner = |oid: u32, schema: &Schema| schema.privileges_of(oid).owner;
-    let id = match step.change {
-        SchemaChange::PutRoutine(routine) if routine.options.is_security_definer => routine.id,
-        SchemaChange::Privileges(PrivilegeChange::Put(oid, _))
-            if owner(*oid, step.before) != owner(*oid, step.after) =>
-        {
-            ObjectId(*oid)
-        }
-        _ => return Ok(()),
-    };
-    match step.last.routines.get(&id) {
-        Some(routine) => give_definer(routine, step.last, (server, context))
-            .map(drop)
-            .map_err(|what| format!("{what}, until an admin calls pyql.map_role,")),
-        None => Ok(()),
-    }
-}
-
 /// Whether the server's owner of an object is the counterpart of its owner in pyql.
-pub(crate) fn has_own_owner(oid: u32, schema: &Schema, server: &ServerRoles) -> bool {
+pub(super) fn has_own_owner(oid: u32, schema: &Schema, server: &ServerRoles) -> bool {
     Access::of(oid, schema, server).owner().is_some()
 }

@@ -34,7 +34,7 @@ pub(super) fn translate(
 }
 
 /// `object` has the words after COMMENT ON.
-pub(crate) fn comment(object: &str, text: Option<&str>) -> String {
+pub(super) fn comment(object: &str, text: Option<&str>) -> String {
     let text = text.map_or_else(|| "NULL".to_owned(), quote_literal);
     format!("COMMENT ON {object} IS {text}")
 }

@@ -1,6 +1,6 @@
 //! The roles that a server has for those of its data cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use pyql_catalog::privilege::Role;
 use pyql_catalog::role::PREDEFINED;
@@ -28,8 +28,6 @@ pub(crate) struct ServerRoles {
     /// In a mirror, the names that its sources have had for the roles of the data cluster. A mirror
     /// without any gets no owners and no grants.
     pub(crate) of_mirror: Option<BTreeMap<UserId, String>>,
-    /// In a mirror, the names of the [trusted](crate::trust) roles.
-    pub(crate) trusted: BTreeSet<String>,
 }
 
 impl ServerRoles {
@@ -49,28 +47,6 @@ impl ServerRoles {
             roles.held.insert(name, is_held == "t");
         }
         Ok(roles)
-    }
-
-    /// In a mirror, the name that its sources have had for a role.
-    pub(crate) fn name_in_source(&self, role: Option<Role>) -> Option<&str> {
-        match role? {
-            Role::User(id) => self.of_mirror.as_ref()?.get(&id).map(String::as_str),
-            _ => None,
-        }
-    }
-
-    /// Whether an object's owner stands for the owner of the data cluster. So does the user of a source's
-    /// agent, whose name the data cluster's owner has there too.
-    pub(crate) fn is_database_owner(&self, owner: Option<Role>) -> bool {
-        let names = self.of_mirror.iter().flat_map(BTreeMap::values);
-        matches!(owner, None | Some(Role::DatabaseOwner))
-            || (self.name_in_source(owner))
-                .is_some_and(|name| names.filter(|other| *other == name).count() > 1)
-    }
-
-    /// Whether the server has a role of this name.
-    pub(crate) fn has(&self, name: &str) -> bool {
-        self.held.contains_key(name)
     }
 }
 

@@ -23,7 +23,7 @@ use super::partitions::{
     attach_index, attached_to, attachment, detachment, is_inherited, is_inherited_check, is_only,
 };
 use super::properties::sequence_persistences;
-use crate::index_build::{adopting, attaching, is_attachable, with_parameters};
+use crate::index_build::{adopting, attaching, is_attachable};
 use crate::source::connection;
 
 pub(super) fn ownership(sequence: &Sequence, schema: &Schema) -> String {
@@ -489,17 +489,17 @@ impl TableChange<'_> {
         let name = &index.name;
         let add = self.restricted(index.id, add_index(table, index, self.context));
         let is_own = self.creates_index(index.id);
-        let parameters = self.step.last.relation_properties(index.id.0).parameters;
-        let built = &constant_context(&with_parameters(self.step.after, index.id, &parameters));
+        // An index that is built in advance gets its storage parameters afterwards.
+        let plain = &constant_context(self.step.after);
         if !index.constraint {
             self.out.now.push(adopting(
                 table,
                 name,
-                &self.restricted(index.id, add_index(table, index, built)),
+                &self.restricted(index.id, add_index(table, index, plain)),
                 if is_own { add.as_str() } else { "" },
             ));
         } else if is_own && is_attachable(self.step.after, table, index) {
-            let create = definitions::index(built, index.id).unwrap_or_default();
+            let create = definitions::index(plain, index.id).unwrap_or_default();
             self.out.now.extend([
                 adopting(table, name, &create, &add),
                 attaching(table, index),

@@ -4,7 +4,6 @@
 //! change of each such column. The server refers to types by oid, and needs only the ALTER TYPE.
 
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::routine::stored_id;
 use pyql_catalog::schema::{CommentTarget, Schema};
 use pyql_catalog::user_type::{DomainCheck, UserType};
 use pyql_expression::context::Context;
@@ -81,10 +80,7 @@ pub(super) fn put_type(new: &UserType, before: &Schema, context: &Context) -> Ve
             .checks
             .iter()
             .map(|check| add_check(new, check, context));
-        return [create(new, before, context)]
-            .into_iter()
-            .chain(checks)
-            .collect();
+        return [create(new, context)].into_iter().chain(checks).collect();
     };
     alter(old, new, context)
 }
@@ -235,23 +231,7 @@ pub(super) fn add_check(user: &UserType, check: &DomainCheck, context: &Context)
     )
 }
 
-/// The option of CREATE TYPE for the `subtype_diff` of a range type. `present` has the server's routines.
-fn subtype_diff(user: &UserType, present: &Schema, context: &Context) -> Option<String> {
-    let properties = context.schema.properties_of(CommentTarget::Type(user.id()));
-    let stored = properties.subtype_diff?;
-    let name = match (stored_id(&stored), registry::by_sql_id(&stored)) {
-        (Some(id), _) => {
-            let routine = present.routines.get(&id)?;
-            routine.namespace.qualify(&routine.name)
-        }
-        (None, Some(function)) => quote(function.name),
-        (None, None) => quote(&stored),
-    };
-    Some(format!(", subtype_diff = {name}"))
-}
-
-/// Creates a type in a server that has the objects of `present`.
-pub(super) fn create(user: &UserType, present: &Schema, context: &Context) -> String {
+pub(super) fn create(user: &UserType, context: &Context) -> String {
     let ty = user.ty();
     match &user.defined.shape {
         Shape::Enum(labels) => {
@@ -293,7 +273,11 @@ pub(super) fn create(user: &UserType, present: &Schema, context: &Context) -> St
             } else {
                 ""
             };
-            let difference = subtype_diff(user, present, context).unwrap_or_default();
+            let properties = context.schema.properties_of(CommentTarget::Type(user.id()));
+            let difference = (properties.subtype_diff)
+                .and_then(|id| registry::by_sql_id(&id))
+                .map(|function| format!(", subtype_diff = {}", quote(function.name)))
+                .unwrap_or_default();
             format!(
                 "CREATE TYPE {ty} AS RANGE (subtype = {}{collation}{named}{difference})",
                 subtype.ty()

@@ -5,19 +5,16 @@ use std::sync::Arc;
 
 use pyql_catalog::adoption::Share;
 use pyql_catalog::collation::Definition;
-use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::{Namespace, Schema};
 use pyql_db_server::connection::{Result, unless_damaged};
 use pyql_source::engine::Queries;
 use pyql_source::layout::Syntax;
 use pyql_source::mirror::as_tables;
 use pyql_source::state;
-use pyql_types::id::{ObjectId, TableId, UserId};
+use pyql_types::id::UserId;
 use pyql_types::name::joined;
 use serde::{Deserialize, Serialize};
 
-use super::marks::Marks;
-use super::own_indexes::OwnIndex;
 use super::pieces::Pieces;
 use crate::ddl::creation::describe;
 use crate::ddl::parts::{self, Part};
@@ -40,15 +37,11 @@ pub(crate) struct Account {
     retried: BTreeMap<Part, Retry>,
     /// The statements that drop schemas and extensions whose objects have not all gone yet.
     pub(super) leftovers: Vec<String>,
-    /// The materialized views of a source that has missed their refresh.
-    pub(super) stale_views: BTreeSet<TableId>,
     pub(super) server: Server,
     /// Whether the cluster's answers are those of a PostgreSQL server with its own collations.
     pub(super) follows_server: bool,
     /// Whether the mirror ends, so that nothing has to wait any more.
     pub(super) is_released: bool,
-    /// The routines that a release [creates last](super::untrusted).
-    pub(super) held_back: BTreeSet<ObjectId>,
     /// The uuid of a source, with the objects that it has adopted.
     source: Option<(uuid::Uuid, Share)>,
     /// Exists while a mirror takes a copy.
@@ -66,11 +59,6 @@ struct Stored {
     /// The parts that an unfinished copy has dropped, or has not created yet.
     #[serde(default)]
     due: BTreeSet<Part>,
-    #[serde(default)]
-    marks: Marks,
-    /// The owner's indexes that wait for a new table. Only an unfinished copy stores any.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    own_indexes: Vec<OwnIndex>,
 }
 
 /// What the server and its owner permit.
@@ -81,8 +69,8 @@ pub(super) struct Server {
     pub(super) locale: Option<Definition>,
     /// Whether no trigger or foreign key fires for the writer.
     pub(super) is_silent: bool,
-    /// Lets objects of the database's owner be moved aside.
-    pub(super) permit: Option<Permit>,
+    /// Whether objects of the database's owner may be moved aside.
+    pub(super) may_replace: bool,
 }
 
 /// When a part that could not be created is tried again.
@@ -101,18 +89,15 @@ impl Account {
         let stored = unless_damaged(state::get::<Stored>(connection, ENTRY).await)?;
         let mut stored = stored.flatten().unwrap_or_default().1;
         let sql = "SELECT current_setting('session_replication_role'), to_regclass('pyql.may_replace') IS NOT NULL";
-        let [role, has_record] = connection.texts(sql).await?.pop().unwrap_or_default();
-        stored.marks.check(connection).await?;
+        let [role, may_replace] = connection.texts(sql).await?.pop().unwrap_or_default();
         let mut roles = ServerRoles::read(connection).await?;
         roles.of_mirror = Some(stored.role_names.clone());
-        let trusted = connection.list(&crate::trust::trusted_names()).await?;
-        roles.trusted.extend(trusted);
         Ok(Account {
             server: Server {
                 roles,
                 locale: locale::read(connection).await?,
                 is_silent: role == "replica",
-                permit: Permit::from_record(has_record == "t"),
+                may_replace: may_replace == "t",
             },
             original: stored.clone(),
             due: std::mem::take(&mut stored.due),
@@ -120,10 +105,8 @@ impl Account {
             pieces: None,
             retried: BTreeMap::new(),
             leftovers: Vec::new(),
-            stale_views: BTreeSet::new(),
             follows_server: false,
             is_released: false,
-            held_back: BTreeSet::new(),
             source: connection
                 .source
                 .map(|database| (database, Share::default())),
@@ -205,10 +188,6 @@ impl Account {
         self.due.contains(&part)
     }
 
-    pub(super) fn own_indexes(&mut self) -> &mut Vec<OwnIndex> {
-        &mut self.stored.own_indexes
-    }
-
     pub(super) fn pending(&self) -> impl Iterator<Item = (Part, &str)> {
         let all = self.stored.pending.iter();
         all.map(|(part, reason)| (*part, reason.as_str()))
@@ -219,12 +198,7 @@ impl Account {
         self.due.iter().chain(self.stored.pending.keys()).copied()
     }
 
-    pub(super) fn marks_mut(&mut self) -> &mut Marks {
-        &mut self.stored.marks
-    }
-
     pub(super) fn set_created(&mut self, part: Part) {
-        self.stored.marks.forget(part);
         self.due.remove(&part);
         self.retried.remove(&part);
         self.stored.pending.remove(&part);

@@ -25,7 +25,7 @@ use crate::ddl::parts::{self, Part, Phase};
 use crate::ddl::{self, properties, types};
 use crate::name_conflicts::move_aside;
 use crate::session::Session;
-use crate::{ownership, privileges, trust};
+use crate::{ownership, privileges};
 
 /// See [`pyql_source::mirror::Mirror::begin_changes`].
 pub(super) async fn check_ownership(
@@ -108,16 +108,9 @@ impl Editor<'_> {
         {
             self.run(&ownership::proof(table)).await?;
         }
-        for proof in trust::proofs_for(change, before) {
-            self.run(&proof).await?;
-        }
-        self.unlink_for(change, before).await?;
 
         let old = concerned(change, before, before);
         let new = concerned(change, before, after);
-        let objects = old.iter().filter_map(|part| part.object(before));
-        let objects: Vec<_> = objects.chain(before.subject_of(change)).collect();
-        self.spare_replaced(objects, before).await?;
         let mut gone: Vec<_> = old.difference(&new).copied().collect();
         parts::sort(&mut gone, before);
         for part in gone.iter().rev() {
@@ -300,7 +293,6 @@ impl Editor<'_> {
             // The same step may move objects there.
             return self.create_due(step.after, |own| own == part).await;
         };
-        self.spare_all_replaced(before).await?;
         if self.account.owns(part) && self.translate(step).await? {
             return Ok(());
         }
@@ -430,14 +422,11 @@ impl Editor<'_> {
         // A source has brought the privileges of its schema `public`, which is not pyql's otherwise.
         let is_own = self.account.owns(object)
             || self.account.is_source() && object == Part::Namespace(Namespace::Public.oid());
-        let may_alter = is_own
-            && self.account.has(part)
-            && !self.lacks_roles(part, after)
-            && self.distrust(part, after).is_none();
+        let may_alter = is_own && self.account.has(part) && !self.lacks_roles(part, after);
         if !(may_alter && self.translate(step).await?) {
             self.renew(part, before).await?;
         }
-        self.follow_row_security(oid, step).await
+        Ok(())
     }
 }
 

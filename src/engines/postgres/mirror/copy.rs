@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Result;
 use pyql_engine::ownership::Inventory;
@@ -24,7 +23,6 @@ impl Editor<'_> {
         &mut self,
         old: Option<&Schema>,
         logged: &Arc<Schema>,
-        permit: Option<&Permit>,
     ) -> Result<()> {
         let old = &Arc::new(old.cloned().unwrap_or_default());
         self.begin_pieces(old).await?;
@@ -39,16 +37,13 @@ impl Editor<'_> {
         let found = ownership::inventory(session, &[&old_names[..], &new_names].concat()).await?;
         let in_the_way = found.check_copy(&old_names, &new_names)?;
         // A mirror that has lost its stored schema cannot tell its other objects from the owner's.
-        let is_rebuilt = old_names.is_empty() && new_names.iter().any(|name| found.is_marked(name));
-        if is_rebuilt && self.account.server.permit.is_none() {
-            self.account.server.permit = permit.cloned();
-        }
+        self.account.server.may_replace |=
+            old_names.is_empty() && new_names.iter().any(|name| found.is_marked(name));
 
         // A snapshot from before the copy would see the new tables as empty.
         session.exclude_snapshots().await?;
         self.run(END_READERS).await?;
         self.note_lost_tables(old, &found);
-        self.spare_all_replaced(old).await?;
         for table in old.tables.values() {
             self.discard(Part::Access(table.id.0), old).await?;
             self.end_step().await?;
@@ -64,7 +59,7 @@ impl Editor<'_> {
         session.send().await?;
         self.discard_objects(old, &Schema::empty()).await?;
         for object in &in_the_way {
-            make_room(self.connection.idle_session(), object).await?;
+            make_room(self.connection.idle_session(), &object.schema, &object.name).await?;
             self.end_step().await?;
         }
 

@@ -9,7 +9,6 @@ use pyql_catalog::privilege::Role;
 use pyql_catalog::schema::{FIRST_USER_OID, Schema};
 use pyql_catalog::stored_sql::{Fragment, StoredSql};
 use pyql_db_server::connection::Result;
-use pyql_engine::ownership::Title;
 use pyql_engine::{ErrorCode, StorageError};
 use pyql_expression::binding::{Binding, table_expression};
 use pyql_source::engine::Translation;
@@ -40,7 +39,7 @@ impl Editor<'_> {
             // It stays if the owner's objects need it.
             let _ = self.attempt(&sql, schema).await?;
         }
-        self.restore_own_indexes(schema).await
+        Ok(())
     }
 
     /// Creates the due types, functions and collations that a new column may need. `last` is the schema at
@@ -126,11 +125,7 @@ impl Editor<'_> {
                 }
                 return Ok(obstacle.map(|reason| (reason, Retry::Never)));
             }
-            if let Some(permit) = self.account.server.permit.clone()
-                && self
-                    .move_aside(part, schema, Title::Permitted(&permit))
-                    .await?
-            {
+            if self.account.server.may_replace && self.move_aside(part, schema).await? {
                 done = self.attempt(&sql, schema).await?;
             }
         }
@@ -272,9 +267,6 @@ impl Editor<'_> {
         {
             return Some((format!("it needs {}", describe(need, schema)), Retry::Soon));
         }
-        if let Some(reason) = self.distrust(part, schema) {
-            return Some((reason.to_owned(), Retry::Never));
-        }
         if account.is_final(part, schema) {
             return None;
         }
@@ -303,8 +295,8 @@ impl Editor<'_> {
                 "it would fire for pyql's writes"
             }
             Part::Trigger(..) | Part::ForeignKey(..) if !account.server.is_silent => WITHHELD,
-            Part::Attachment(id) if schema.is_inheritor(id) && account.is_source() => {
-                "pyql reads and writes each managed table by itself"
+            Part::Attachment(id) if schema.is_inheritor(id) => {
+                "pyql reads and writes each table by itself"
             }
             Part::Named(id)
                 if (schema.objects.get(&id)).is_some_and(|own| captures(own, schema)) =>

@@ -9,7 +9,6 @@ use futures::future::BoxFuture;
 use pyql_catalog::named::ObjectKind;
 use pyql_catalog::schema::{CommentTarget, Schema};
 use pyql_db_server::connection::Result;
-use pyql_engine::ownership::{Displaced, ObjectName, Title};
 use pyql_expression::function::string::quote_literal;
 use pyql_types::id::{ObjectId, TableId};
 use pyql_types::name::quote;
@@ -41,34 +40,20 @@ impl Editor<'_> {
         schema: &'a Arc<Schema>,
     ) -> BoxFuture<'a, Result<bool>> {
         Box::pin(async move {
-            self.spare_replaced(Vec::from_iter(part.object(schema)), schema)
-                .await?;
             let is_held = part.holder(schema).is_none_or(|own| self.account.has(own));
             if !self.account.owns(part) || !is_held || !self.dropping.insert(part) {
                 return Ok(true);
             }
             // The partitions would go with their parent.
             if let Part::Table(id) = part {
-                if let Some(table) = schema.table(id) {
-                    self.save_own_indexes(table).await?;
-                }
                 self.detach_partitions(id, schema).await?;
-            }
-            if let Part::Table(id)
-            | Part::ColumnType(id, _)
-            | Part::Collation(id, _)
-            | Part::Generated(id, _)
-            | Part::NotNull(id, _)
-            | Part::Check(id, _) = part
-            {
-                self.unlink(id, schema).await?;
             }
             let sql = self.removal(part, schema);
             let mut is_gone = self.attempt(&sql, schema).await?.is_ok();
             if !is_gone {
                 self.discard_dependents(part, schema).await?;
                 is_gone = self.attempt(&sql, schema).await?.is_ok()
-                    || self.move_aside(part, schema, Title::Own).await?;
+                    || self.move_aside(part, schema).await?;
             }
             self.dropping.remove(&part);
             if is_gone {
@@ -287,12 +272,7 @@ impl Editor<'_> {
     }
 
     /// Frees the name of an object, whether pyql's or the owner's. Returns false for any other part.
-    pub(super) async fn move_aside(
-        &mut self,
-        part: Part,
-        schema: &Arc<Schema>,
-        title: Title<'_>,
-    ) -> Result<bool> {
+    pub(super) async fn move_aside(&mut self, part: Part, schema: &Arc<Schema>) -> Result<bool> {
         let generator = Generator::new(schema, &self.account.server.roles);
         let Some((object, oid)) = generator.designation(part).zip(part.object(schema)) else {
             return Ok(false);
@@ -303,10 +283,8 @@ impl Editor<'_> {
             let rename = format!("ALTER {object} RENAME TO {kept}");
             return Ok(self.attempt(&rename, schema).await?.is_ok());
         }
-        if let Some(namespace) = namespace {
-            let object = Displaced::new(ObjectName::relation(namespace, &name), title);
-            make_room(self.connection.idle_session(), &object).await?;
-        }
+        let namespace = namespace.map_or_else(String::new, |own| own.name().to_owned());
+        make_room(self.connection.idle_session(), &namespace, &name).await?;
         Ok(true)
     }
 }

@@ -1,22 +1,17 @@
-//! Links the inheriting tables of a mirror to their parents.
+//! Prepares the inheriting tables for their parents at the release.
 //!
-//! A running mirror creates and alters each table by itself, and links it with `ALTER TABLE … INHERIT`, so
-//! that a direct query of a parent has the rows of its children. It lifts the links for each change that
-//! the server would pass on.
-//!
-//! After such a link, the server treats all columns as declared by the child, and keeps them when the
-//! parent drops them. Only CREATE TABLE makes a column that is just inherited, but it also puts the
-//! parent's columns first. So the release replaces the table by the child of a scaffold, which has its
-//! columns in their order. The scaffold is dropped once the real parents are there.
+//! A running mirror stores each table by itself. After `ALTER TABLE … INHERIT`, the server would treat
+//! all its columns as declared by the child, and keep them when the parent drops them. Only CREATE TABLE
+//! makes a column that is just inherited, but it also puts the parent's columns first. So the table is
+//! replaced by the child of a scaffold, which has its columns in their order. The scaffold is dropped
+//! once the real parents are there.
 
 use std::sync::Arc;
 
 use pyql_binder::constant_context;
-use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Column, Schema, Table};
 use pyql_db_server::connection::Result;
 use pyql_source::engine::Translation;
-use pyql_types::id::TableId;
 use pyql_types::name::{joined, quote};
 
 use super::rebuild::INTERIM;
@@ -25,39 +20,6 @@ use crate::ddl::parts::Part;
 use crate::ddl::table::add_constraint;
 
 impl Editor<'_> {
-    /// Makes the links of a mirror's table to its parents and its children due, so that a statement
-    /// changes that table alone.
-    pub(super) async fn unlink(&mut self, table: TableId, schema: &Arc<Schema>) -> Result<()> {
-        if self.connection.is_mirror && !self.account.is_released {
-            let mut children = schema.inheritors(table);
-            children.extend(schema.is_inheritor(table).then_some(table));
-            for child in children {
-                self.discard(Part::Attachment(child), schema).await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Lifts the links that a schema change would follow, or that would make the server refuse it.
-    pub(super) async fn unlink_for(
-        &mut self,
-        change: &SchemaChange,
-        before: &Arc<Schema>,
-    ) -> Result<()> {
-        match (change, change.table()) {
-            // Children inherit no indexes, foreign keys and triggers.
-            (
-                SchemaChange::AddIndex { .. }
-                | SchemaChange::DropIndex { .. }
-                | SchemaChange::AddForeignKey { .. }
-                | SchemaChange::PutTriggers { .. },
-                _,
-            )
-            | (_, None) => Ok(()),
-            (_, Some(table)) => self.unlink(table, before).await,
-        }
-    }
-
     /// Replaces the tables that are about to get their parents. Their columns must have their final form.
     pub(super) async fn restore_inherited(&mut self, schema: &Arc<Schema>) -> Result<()> {
         for table in schema.tables.values() {

@@ -10,7 +10,6 @@
 //! A source mirrors the objects that it has not adopted, and a repair edits its adopted objects, too.
 
 mod account;
-mod assignments;
 mod change;
 mod column_changes;
 mod columns;
@@ -21,12 +20,8 @@ mod generated;
 mod imported;
 mod inheritance;
 mod keys;
-mod late_grants;
-mod marks;
-mod own_indexes;
-pub(crate) mod own_tables;
+mod own_tables;
 mod pieces;
-mod read_back;
 mod rebuild;
 mod refusal;
 mod release;
@@ -34,20 +29,17 @@ mod renaming;
 mod repair;
 mod sequences;
 pub(crate) mod staging;
-mod untrusted;
 mod withheld;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use pyql_catalog::SequenceValues;
-use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::{Result, SMALL_BYTES};
 use pyql_engine::StorageError;
 use pyql_engine::apply::DdlBatch;
 use pyql_engine::release::{Losses, ReleaseMode};
-use pyql_engine::server_catalog::ServerCatalog;
 use pyql_engine::source::WithheldTriggers;
 use pyql_macros::boxed_async;
 use pyql_plan::Planner;
@@ -62,7 +54,7 @@ use crate::ddl::parts::Part;
 use crate::search_path::Until;
 use crate::source::connection::SourceConnection;
 use crate::values::Parameter;
-use crate::{locks, ownership, statistics, trust};
+use crate::{locks, ownership, statistics};
 
 /// Changes the definitions of a mirror in an open transaction.
 struct Editor<'a> {
@@ -81,7 +73,6 @@ impl<'a> Editor<'a> {
                 if !connection.is_mirror {
                     own_tables::create_lists(connection).await?;
                 }
-                trust::install(connection).await?;
                 Box::new(Account::read(connection).await?)
             }
         };
@@ -111,7 +102,6 @@ impl<'a> Editor<'a> {
         self.run("SAVEPOINT attempt").await?;
         let settings = objects::settings(schema);
         let path = self.connection.search_path(Until::TransactionEnds);
-        let sql = trust::checked(sql);
         let sql = format!("{settings}; {sql}; {path}; RELEASE attempt");
         match self.run(&sql).await {
             Err(error) if is_refusal(&error) => {
@@ -205,34 +195,16 @@ impl Mirror for SourceConnection {
         schemas: [&Arc<Schema>; 2],
         damaged: &[TableId],
         planner: Planner,
-        permit: Option<&Permit>,
     ) -> Result<()> {
         let mut editor = Editor::open(self).await?;
-        editor
-            .begin_repair(schemas, damaged, planner, permit)
-            .await?;
+        editor.begin_repair(schemas, damaged, planner).await?;
         editor.suspend();
         Ok(())
     }
 
-    async fn refresh_at_finish(&mut self, view: TableId) -> Result<()> {
+    async fn begin_copy(&mut self, old: Option<&Schema>, new: &Arc<Schema>) -> Result<()> {
         let mut editor = Editor::open(self).await?;
-        // One that the repair creates gets its rows then.
-        if editor.account.has(Part::View(view)) {
-            editor.account.stale_views.insert(view);
-        }
-        editor.suspend();
-        Ok(())
-    }
-
-    async fn begin_copy(
-        &mut self,
-        old: Option<&Schema>,
-        new: &Arc<Schema>,
-        permit: Option<&Permit>,
-    ) -> Result<()> {
-        let mut editor = Editor::open(self).await?;
-        editor.begin_copy(old, new, permit).await?;
+        editor.begin_copy(old, new).await?;
         editor.suspend();
         Ok(())
     }
@@ -264,8 +236,6 @@ impl Mirror for SourceConnection {
         editor.account.learn(schema);
         let tables = &editor.account.view(schema);
         editor.complete(tables).await?;
-        editor.refresh_stale_views(tables).await?;
-        editor.renew_marks(tables).await?;
         editor.account.store(editor.connection, tables).await
     }
 
@@ -313,10 +283,6 @@ impl Mirror for SourceConnection {
             ReleaseMode::Rehearsal => "ROLLBACK",
         };
         self.run(end).await.map(|_| losses)
-    }
-
-    async fn list_catalog(&mut self) -> Result<ServerCatalog> {
-        read_back::list(self, None).await
     }
 
     /// Aurora refuses the functions that show positions in the log. So this commits a row lock durably,

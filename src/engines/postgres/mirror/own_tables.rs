@@ -19,7 +19,7 @@ use crate::{ownership, privileges};
 pub(crate) const LABEL_TRIGGER: &str = "_pyql_label";
 
 /// The keys of the advisory lock of the only session that may write.
-pub(crate) const WRITER_LOCK: &str = "1887007084, 1";
+const WRITER_LOCK: &str = "1887007084, 1";
 
 /// Returns statements that undo what other programs have done to the definitions of pyql's tables.
 const UNDO: &str = "
@@ -177,8 +177,7 @@ pub(super) async fn drop_all(connection: &mut SourceConnection) -> Result<()> {
         "DROP FUNCTION IF EXISTS pyql.fold_case, pyql.upper_case; EXCEPTION WHEN dependent_objects_still_exist THEN",
     );
     let sql = format!(
-        "DROP TABLE IF EXISTS pyql.privileges, pyql.may_replace; {}; {}; {functions}",
-        crate::trust::UNINSTALL,
+        "DROP TABLE IF EXISTS pyql.privileges, pyql.may_replace; {}; {functions}",
         ownership::DROP_PROOF
     );
     connection.run(&sql).await.map(drop)

@@ -127,8 +127,6 @@ fn suspects(table: &Table, schema: &Schema, failure: &Failure) -> Vec<Vec<Part>>
         // A label of an enum that the transaction has added.
         b"55P04" => vec![typed],
         [b'2', b'3', ..] => Vec::new(),
-        // The table has code of an untrusted role.
-        b"42501" if failure.table.is_some() => Vec::new(),
         // The error of an expression does not name what it belongs to.
         _ => {
             let mut computing: Vec<_> = among(&|part| match part {

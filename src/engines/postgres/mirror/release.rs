@@ -5,7 +5,7 @@ use std::sync::Arc;
 use pyql_binder::constant_context;
 use pyql_catalog::SequenceValues;
 use pyql_catalog::consent::{DIFFERENT_VIEWS, MISSING_OBJECTS};
-use pyql_catalog::schema::{Namespace, Schema, Table, View, ViewKind};
+use pyql_catalog::schema::{Schema, Table, View, ViewKind};
 use pyql_db_server::connection::{Result, table_of};
 use pyql_engine::ownership::{Inventory, ObjectName, releasable};
 use pyql_engine::release::{Losses, ReleaseMode};
@@ -27,8 +27,7 @@ use crate::{large_objects, privileges};
 /// The bytes of a name that leave room for a suffix within PostgreSQL's limit of 63.
 const STEM_BYTES_MAX: usize = 40;
 
-/// Whether an application can notice that a part is missing, other than by its speed. A mirror's user
-/// often does not own the schema `public`, whose privileges are then its owner's business.
+/// Whether an application can notice that a part is missing, other than by its speed or its privileges.
 fn is_needed(part: Part, schema: &Schema) -> bool {
     match part {
         Part::Index(table, id) => {
@@ -36,8 +35,7 @@ fn is_needed(part: Part, schema: &Schema) -> bool {
             let index = indexes.find(|index| index.id == id);
             index.is_none_or(|index| index.unique || index.is_exclusion())
         }
-        Part::Access(oid) => oid != Namespace::Public.oid(),
-        Part::Remark(_) | Part::DefaultGrants(_) | Part::Durability(_) => false,
+        Part::Remark(_) | Part::Access(_) | Part::DefaultGrants(_) | Part::Durability(_) => false,
         Part::IndexAttachment(..) | Part::LookupIndex(..) | Part::RowIdentity(_) => false,
         _ => true,
     }
@@ -54,7 +52,6 @@ impl Editor<'_> {
         self.connection.idle_session().exclude_snapshots().await?;
         self.account.learn(logged);
         let stored = &self.account.view(logged);
-        self.spare_all_replaced(stored).await?;
         let found = self.inventory(stored).await?;
         let is_marked = |table: &Table| found.is_marked(&MIRROR.table_name(table));
         // The materialized views of a source have no mark.
@@ -79,19 +76,14 @@ impl Editor<'_> {
         let whole = &Arc::new(self.avoid_clashes(own, &found, &mut losses));
         let tables = &self.account.view(whole);
 
-        let mut before = None;
         if self.connection.is_mirror {
             // This locks all tables, so that no later step fails for that reason.
             own_tables::unfence(self.connection).await?;
-            before = Some(self.read_before(stored).await?);
         }
         for part in parts::all(tables) {
             if matches!(part, Part::LookupIndex(..) | Part::RowIdentity(_)) {
                 self.discard(part, tables).await?;
             }
-        }
-        for id in tables.partitioning.keys().copied() {
-            self.unlink(id, tables).await?;
         }
         self.account.is_released = true;
         let roles = &mut self.account.server.roles;
@@ -99,32 +91,14 @@ impl Editor<'_> {
         roles.is_superuser = true;
         roles.bypasses_row_security = true;
         self.account.prune(tables);
-        self.hold_back_untrusted(logged).await?;
         let tables = &self.complete_tables(tables).await?;
         let schema = &self.materialize(tables, whole, &mut losses).await?;
-        self.create_held_back(schema).await?;
         self.add_generating_triggers(schema).await?;
-        self.free_assignments(schema).await?;
         // No rollback would undo it.
         if mode == ReleaseMode::Final {
             self.position_sequences(schema, values, &mut losses).await?;
         }
         self.account.prune(schema);
-        self.report_pending(schema, &mut losses);
-        if let Some(before) = before {
-            self.complete_grants(schema, &mut losses).await?;
-            self.read_back(before, schema, &mut losses).await?;
-            losses.catalog.take_if(|_| logged.is_shared());
-            large_objects::release_mirror(self.connection.idle_session()).await?;
-            own_tables::drop_all(self.connection).await?;
-        } else {
-            let list = self.connection.syntax().own("pending");
-            self.run(&format!("DROP TABLE {list}")).await?;
-        }
-        Ok(losses)
-    }
-
-    fn report_pending(&self, schema: &Schema, losses: &mut Losses) {
         for (part, reason) in self.account.pending() {
             let text = format!("{} is left out: {reason}", describe(part, schema));
             if is_needed(part, schema) {
@@ -133,6 +107,14 @@ impl Editor<'_> {
                 losses.note(text);
             }
         }
+        if self.connection.is_mirror {
+            large_objects::release_mirror(self.connection.idle_session()).await?;
+            own_tables::drop_all(self.connection).await?;
+        } else {
+            let list = self.connection.syntax().own("pending");
+            self.run(&format!("DROP TABLE {list}")).await?;
+        }
+        Ok(losses)
     }
 
     async fn position_sequences(

@@ -11,13 +11,12 @@ use pyql_binder::constant_context;
 use pyql_catalog::change::{Remark, SchemaChange};
 use pyql_catalog::named::{NamedObject, ObjectChange};
 use pyql_catalog::object_privileges::PrivilegeChange;
-use pyql_catalog::permit::Permit;
 use pyql_catalog::routine::Routine;
 use pyql_catalog::schema::{Namespace, Schema, Sequence, Table, View};
 use pyql_catalog::user_type::UserType;
 use pyql_db_server::connection::Result;
 use pyql_engine::StorageError;
-use pyql_engine::ownership::{Title, name_of_object};
+use pyql_engine::ownership::name_of_object;
 use pyql_expression::function::partition::key_text;
 use pyql_plan::Planner;
 use pyql_source::engine::SchemaStep;
@@ -44,11 +43,9 @@ impl Editor<'_> {
         logged: Schemas<'_>,
         damaged: &[TableId],
         planner: Planner,
-        permit: Option<&Permit>,
     ) -> Result<()> {
         let has_new_roles = self.account.learn(logged[1]);
         let [old, new] = &logged.map(|schema| self.account.view(schema));
-        self.spare_all_replaced(old).await?;
         self.note_lost_objects([old, new]).await?;
         let old = &self.follow_renames([old, new], planner).await?;
         refuse_renamed_namespace([old, new])?;
@@ -104,7 +101,7 @@ impl Editor<'_> {
         // A partition gets the changes of its columns from its parent.
         tables.sort_by_key(|id| old.ancestry(*id).len());
         for id in tables {
-            self.redefine_table(id, [old, new], permit).await?;
+            self.redefine_table(id, [old, new]).await?;
         }
         self.edit_all(
             has.iter()
@@ -115,22 +112,6 @@ impl Editor<'_> {
         self.follow_remarks([old, new]).await?;
         self.free_names(new).await?;
         self.create_tables(new).await
-    }
-
-    /// Makes up for the refreshes that a source has missed. A view is younger than those that it uses.
-    pub(super) async fn refresh_stale_views(&mut self, schema: &Arc<Schema>) -> Result<()> {
-        let stale = std::mem::take(&mut self.account.stale_views);
-        for id in stale {
-            let Some(view) = schema.views.get(&id) else {
-                continue;
-            };
-            let change = &SchemaChange::PutView(Box::new(View::clone(view)));
-            if !self.translate(step(change, [schema, schema])).await? {
-                let object = describe(Part::View(id), schema);
-                tracing::warn!(object, "the repair cannot refresh a materialized view");
-            }
-        }
-        Ok(())
     }
 
     /// Changes the default privileges that the server has, before they apply to what the repair creates.
@@ -207,12 +188,7 @@ impl Editor<'_> {
     }
 
     /// Gives a table its new columns, or makes a successor due.
-    async fn redefine_table(
-        &mut self,
-        id: TableId,
-        [old, new]: Schemas<'_>,
-        permit: Option<&Permit>,
-    ) -> Result<()> {
+    async fn redefine_table(&mut self, id: TableId, [old, new]: Schemas<'_>) -> Result<()> {
         let part = Part::Table(id);
         let (Some(had), Some(has), true) = (old.table(id), new.table(id), self.account.has(part))
         else {
@@ -223,10 +199,6 @@ impl Editor<'_> {
                 return Ok(());
             }
             let object = describe(part, old);
-            let Some(permit) = permit.filter(|permit| permit.covers(id)) else {
-                let reason = format!("the definition of its own {object} differs");
-                return Err(StorageError::tampered(reason));
-            };
             // Its subscribers would silently get no more changes.
             let published = publications::naming(self.connection, &had.qualified()).await?;
             if let Some(publication) = published.first() {
@@ -235,14 +207,13 @@ impl Editor<'_> {
                      and add the table again. Its subscribers must then copy it anew"
                 )));
             }
-            self.save_own_indexes(had).await?;
             self.detach_partitions(id, old).await?;
             self.strip(had, old).await?;
             tracing::warn!(
                 object,
                 "the repair cannot alter a table, and moves it to the schema pyql_kept"
             );
-            self.move_aside(part, old, Title::Permitted(permit)).await?;
+            self.move_aside(part, old).await?;
         } else {
             self.retire(had, old).await?;
         }
@@ -348,7 +319,7 @@ impl Editor<'_> {
         let session = self.connection.idle_session();
         let found = ownership::inventory(session, &names).await?;
         for object in found.check_copy(&[], &names)? {
-            make_room(session, &object).await?;
+            make_room(session, &object.schema, &object.name).await?;
         }
         Ok(())
     }

@@ -60,7 +60,7 @@ const GRANTS: &str = ",
     others (class, id, space, word, owner, list) AS (
         SELECT tableoid, oid, oid, 'SCHEMA', nspowner, nspacl FROM pg_namespace
         UNION ALL SELECT tableoid, oid, pronamespace, 'ROUTINE', proowner, proacl FROM pg_proc
-        UNION ALL SELECT tableoid, oid, typnamespace, 'TYPE', typowner, typacl FROM pg_type
+        UNION ALL SELECT tableoid, oid, typnamespace, 'TYPE', typowner, NULL FROM pg_type
             WHERE typtype IN ('e', 'd', 'r') OR typrelid IN (SELECT oid FROM named WHERE relkind = 'c')
         UNION ALL SELECT tableoid, oid, collnamespace, 'COLLATION', collowner, NULL FROM pg_collation
         UNION ALL SELECT tableoid, oid, oprnamespace, 'OPERATOR', oprowner, NULL FROM pg_operator WHERE oprcode::oid <> 0
@@ -305,13 +305,7 @@ fn add_grant(row: [String; 10], access: &mut Access, report: &mut Report) {
             "",
         );
     }
-    let kinds = [
-        Kind::Table,
-        Kind::Sequence,
-        Kind::Routine,
-        Kind::Namespace,
-        Kind::Type,
-    ];
+    let kinds = [Kind::Table, Kind::Sequence, Kind::Routine, Kind::Namespace];
     let future = kinds
         .into_iter()
         .find(|candidate| kind.as_bytes() == [*candidate as u8]);

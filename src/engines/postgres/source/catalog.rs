@@ -16,13 +16,12 @@ use pyql_introspection::access::Logins;
 use pyql_macros::boxed_async;
 use pyql_plan::Planner;
 use pyql_source::engine::{
-    Alteration, Catalog, Creation, ForeignKey, Queries, SchemaStep, Translation,
+    Alteration, Aspect, Catalog, Creation, ForeignKey, Queries, SchemaStep, Translation,
 };
 use pyql_source::import::{Examination, SourceNames};
 use pyql_source::layout::Layouts;
 use pyql_source::mirror::Mirror;
 use pyql_source::restore::Restore;
-use pyql_source::watch::Watch;
 use pyql_types::id::TableId;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -34,7 +33,7 @@ use super::{
 };
 use crate::ddl::roles::ServerRoles;
 use crate::search_path::{self, Until};
-use crate::{ddl, ownership, trust};
+use crate::{ddl, ownership};
 
 /// The number of sequences that one query reads.
 const COUNTERS_MAX: usize = 200;
@@ -105,7 +104,6 @@ impl Catalog for SourceConnection {
         // A change after this is noticed, whether the queries below have seen it or not.
         let fingerprint = self.fingerprint().await?;
         let chosen = Chosen(&scope.chosen);
-        let own_path = search_path::schemas(self).await?;
         self.run("SET search_path = ''").await?;
         crate::mirror::hide_mirrored(self).await?;
         let mut draft = definitions::read(self, scope, planner).await?;
@@ -117,8 +115,8 @@ impl Catalog for SourceConnection {
             .await?;
         draft.found.server_version = version.concat().parse().ok();
         let search_path = settings::read(self, &mut draft.found).await?;
-        trust::owners::ask(self, chosen, &own_path, draft.report()).await?;
-        other_users::name(self, draft.report()).await?;
+        requirements::name_trusted_roles(self, &search_path, draft.report()).await?;
+        other_users::name(self, chosen, draft.report()).await?;
         padded_keys::name(self, chosen, draft.report()).await?;
         remainder::name(self, chosen, draft.report()).await?;
         let mut names = None;
@@ -173,8 +171,12 @@ impl Catalog for SourceConnection {
         ownership::dependents(self.idle_session(), names).await
     }
 
-    fn watch(&mut self) -> Option<&mut dyn Watch> {
-        if self.is_mirror { None } else { Some(self) }
+    async fn versions(
+        &mut self,
+        objects: &BTreeMap<u32, ObjectName>,
+        aspect: Aspect,
+    ) -> Result<BTreeMap<u32, u64>> {
+        ownership::versions(self.idle_session(), objects, aspect).await
     }
 
     async fn published(&mut self) -> Result<BTreeMap<String, bool>> {
@@ -307,9 +309,6 @@ impl Catalog for SourceConnection {
         {
             let extension = publications::extension(self.session.version());
             alteration.now.push(extension);
-        }
-        if let Ok(alteration) = &mut translated {
-            trust::guard(alteration, step);
         }
         Ok(translated)
     }

@@ -26,11 +26,11 @@ use crate::locale::{LOCALE, locale};
 
 /// The tables to import, by their flat names; all if there are none.
 #[derive(Clone, Copy)]
-pub(crate) struct Chosen<'a>(pub(super) &'a [String]);
+pub(super) struct Chosen<'a>(pub(super) &'a [String]);
 
 impl Chosen<'_> {
     /// Whether an object of this table, or of none if the name is empty, is imported.
-    pub(crate) fn has(self, table: &str) -> bool {
+    pub(super) fn has(self, table: &str) -> bool {
         self.0.is_empty() || table.is_empty() || self.0.iter().any(|other| other == table)
     }
 }
@@ -56,7 +56,7 @@ pub(super) async fn read(
     first.retain(|definition| !foreign.contains(&definition.object));
     server_objects::define(connection, &mut first, &mut draft).await?;
     first.extend(objects(connection, queries::OPERATORS_AND_CASTS, chosen).await?);
-    offer_types(first, &mut draft);
+    draft.offer(first);
     let mut types = opaque::NeededTypes::read(connection, chosen).await?;
     let tables = connection
         .texts::<14>(&format!("{COMMON}{}", queries::TABLES))
@@ -96,28 +96,6 @@ pub(super) async fn read(
     add_materialized(connection, &mut draft).await?;
     draft.found.outlines = outlines::read(connection, chosen).await?;
     Ok(draft)
-}
-
-/// Offers what columns may need. A range type whose `subtype_diff` pyql lacks comes without it, since
-/// that only affects the speed of an index.
-fn offer_types(definitions: Vec<Definition>, draft: &mut Draft) {
-    let without_diff = |definition: &Definition| {
-        let (start, _) = definition.create.rsplit_once(", subtype_diff = ")?;
-        start.starts_with("CREATE TYPE ").then(|| Definition {
-            create: format!("{start})"),
-            ..definition.clone()
-        })
-    };
-    let plain_ranges: Vec<_> = definitions.iter().filter_map(without_diff).collect();
-    draft.offer(definitions);
-    for plain in plain_ranges {
-        if let Some((_, error)) = draft.withdraw(&plain.object) {
-            let object = format!("subtype_diff of {}", plain.object);
-            let note = format!("{object} is not carried: {}", error.message());
-            draft.report().notes.push(note);
-            draft.offer([plain]);
-        }
-    }
 }
 
 async fn columns_by_table(

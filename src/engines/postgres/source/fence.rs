@@ -8,9 +8,8 @@
 //! The trigger has the same name in all shards, so a table can be in only one. Its function names the shard.
 
 use std::collections::HashSet;
-use std::time::Duration;
 
-use pyql_catalog::consent::{Consent, Finding};
+use pyql_catalog::consent::Finding;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::Result;
 use pyql_engine::source::message::LargeObjectOwners;
@@ -24,18 +23,16 @@ use super::connection::{FENCE_LOCK, SourceConnection, lock_keys, locking};
 use super::large_objects;
 use super::publications;
 use super::requirements::{SILENCE_TRIGGERS, may_silence_triggers};
-use crate::mirror::own_tables::WRITER_LOCK as MIRROR_LOCK;
 use crate::ownership::{self, FUNCTION, is_fence_of};
-use crate::search_path::{self, Until};
+use crate::search_path;
 use crate::settings::LOOK_UP_PLANS;
-use crate::trust::{self, own_tables, owners};
 
 /// Any role can set `pyql.writer`, so that only counts for those who control pyql's own objects.
 pub(crate) const IS_OUTSIDER: &str =
     "NOT pg_catalog.has_schema_privilege('pyql'::text, 'CREATE'::text)";
 
 /// The entry with the statements that bring back the triggers which were set aside.
-pub(super) const SET_ASIDE: &str = "triggers";
+const SET_ASIDE: &str = "triggers";
 
 /// The statements that create the function of a shard's triggers.
 fn create_function(shard: Shard) -> String {
@@ -68,7 +65,7 @@ fn create_function(shard: Shard) -> String {
 
 /// The triggers of all tables, with the names of these as [`pyql_catalog::schema::Table::qualified`]
 /// has them.
-pub(super) const TRIGGERS: &str = r#"
+const TRIGGERS: &str = r#"
     SELECT CASE nspname WHEN 'public' THEN 'public' ELSE '"' || replace(nspname, '"', '""') || '"' END
         || '."' || replace(relname, '"', '""') || '"', quote_ident(tgname), tgenabled
     FROM pg_trigger JOIN pg_class c ON c.oid = tgrelid JOIN pg_namespace n ON n.oid = relnamespace"#;
@@ -77,20 +74,6 @@ const NAME: &str = "_pyql_guard";
 
 /// The advisory lock that a session holds while it writes for a data cluster.
 const WRITER_LOCK: usize = 9;
-
-/// The lock of a proxy that is about to write.
-const START_LOCK: usize = 90;
-
-/// FROM and WHERE for the other sessions that write, or are about to. Any user can take their locks, so
-/// only the sessions of pyql's user count.
-fn writers(shard: Shard) -> String {
-    let [writer, start] = [WRITER_LOCK, START_LOCK].map(|lock| lock_keys(shard, lock));
-    format!(
-        "FROM pg_stat_activity WHERE datname = current_database() AND usename = session_user \
-         AND pid <> pg_backend_pid() AND pid IN (SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND granted \
-         AND objsubid = 2 AND (classid::int8, objid::int8) IN (({writer}), ({start}), ({MIRROR_LOCK})))"
-    )
-}
 
 /// Returns a statement for each column of a fenced table that a sequence numbers, also through the
 /// default of a domain. The statement moves the sequence past the column's values, apart from its limit,
@@ -146,28 +129,10 @@ impl WriteFence for SourceConnection {
         publications::has_stand_ins(self).await
     }
 
-    async fn foreign_schemas(&mut self) -> Result<Vec<Finding>> {
-        owners::foreign_schemas(self).await
-    }
-
-    async fn trust(&mut self, consent: &Consent) -> Result<()> {
-        owners::accept(self, consent).await
-    }
-
-    async fn trusted_with(&mut self, consent: &Consent) -> Result<Vec<String>> {
-        owners::members(self, consent).await
-    }
-
-    async fn exclude_other_roles(&mut self, schema: &Schema) -> Result<()> {
-        let has_policies = (schema.privileges.values()).any(|object| object.has_row_security);
-        let close = own_tables::close(has_policies);
-        let path = self.search_path(Until::SessionEnds);
-        self.run(&format!("{close}; {path}")).await.map(drop)
-    }
-
     async fn enter(&mut self) -> Result<()> {
-        self.run(&create_function(self.config.shard)).await?;
-        trust::install(self).await
+        self.run(&create_function(self.config.shard))
+            .await
+            .map(drop)
     }
 
     async fn leave(&mut self) -> Result<()> {
@@ -181,9 +146,8 @@ impl WriteFence for SourceConnection {
         if shard_tables::others(self).await?.is_empty() {
             // A released mirror may have left an index that needs one of the functions.
             self.run(&format!(
-                "DROP TABLE IF EXISTS pyql.privileges; {}; DO $$ BEGIN {}; DROP FUNCTION IF EXISTS pyql.fold_case, pyql.upper_case; \
+                "DROP TABLE IF EXISTS pyql.privileges; DO $$ BEGIN {}; DROP FUNCTION IF EXISTS pyql.fold_case, pyql.upper_case; \
                  EXCEPTION WHEN dependent_objects_still_exist THEN END $$",
-                trust::UNINSTALL,
                 ownership::DROP_PROOF
             ))
             .await?;
@@ -230,8 +194,7 @@ impl WriteFence for SourceConnection {
 
     async fn prove_ownership(&mut self, table: &Table, is_whole: bool) -> Result<()> {
         if is_whole {
-            let proofs = [ownership::proof(table), trust::proof(table)];
-            self.run(&proofs.join("; ")).await?;
+            self.run(&ownership::proof(table)).await?;
         }
         Ok(())
     }
@@ -269,7 +232,7 @@ impl WriteFence for SourceConnection {
         Ok(statements)
     }
 
-    async fn become_writer(&mut self, schema: &Schema) -> Result<()> {
+    async fn become_writer(&mut self, _: &Schema) -> Result<()> {
         let is_own = is_fence_of(self.config.shard);
         let lock = lock_keys(self.config.shard, WRITER_LOCK);
         let pass = self.config.shard.name("on");
@@ -297,8 +260,6 @@ impl WriteFence for SourceConnection {
         {
             self.run(&crate::stored::CREATE_CASE_FUNCTIONS).await?;
         }
-        trust::install(self).await?;
-        self.exclude_other_roles(schema).await?;
         // A mirror has only the triggers that its owner has added.
         if is_silent || self.is_mirror {
             return Ok(());
@@ -323,25 +284,6 @@ impl WriteFence for SourceConnection {
         let lock = lock_keys(self.config.shard, WRITER_LOCK);
         let sql = format!("SELECT 1 WHERE NOT pg_try_advisory_xact_lock({lock})");
         Ok(state::number(self, &sql).await?.is_some())
-    }
-
-    async fn watch_writers(&mut self) -> Result<Option<Duration>> {
-        let shard = self.config.shard;
-        let start = lock_keys(shard, START_LOCK);
-        self.run(&format!("SELECT pg_try_advisory_lock({start})"))
-            .await?;
-        let sql = format!(
-            "SELECT min(coalesce(extract(epoch FROM clock_timestamp() - query_start)::int8, 0)) {}",
-            writers(shard)
-        );
-        let seconds = state::number(self, &sql).await?;
-        Ok(seconds.map(|seconds| Duration::from_secs(seconds.max(0).cast_unsigned())))
-    }
-
-    async fn end_writers(&mut self) -> Result<()> {
-        let writers = writers(self.config.shard);
-        let sql = format!("SELECT count(pg_terminate_backend(pid)) {writers}");
-        state::number(self, &sql).await.map(drop)
     }
 
     async fn raise_counters(&mut self) -> Result<()> {

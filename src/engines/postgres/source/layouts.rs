@@ -1,6 +1,6 @@
 //! Finds the tables and columns of a data cluster in the source.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -10,7 +10,6 @@ use pyql_source::layout::{
     ANY_VALUE, Assignment, Layout, Layouts, PLAIN, SEARCHED, StoredColumn, stores_rows,
 };
 use pyql_types::Type;
-use pyql_types::id::TableId;
 use pyql_types::name::joined;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -80,8 +79,8 @@ async fn list(connection: &mut SourceConnection) -> Result<Groups> {
     Ok(groups)
 }
 
-/// The columns in their order, by the names of their schema and table.
-fn columns_by_table(groups: &Groups) -> HashMap<(&str, &str), Vec<&ListedColumn>> {
+pub(super) async fn read(connection: &mut SourceConnection, schema: &Schema) -> Result<Layouts> {
+    let groups = list(connection).await?;
     let mut by_table: HashMap<(&str, &str), Vec<&ListedColumn>> = HashMap::new();
     for column in groups.values().flat_map(|group| group.iter()) {
         by_table
@@ -89,43 +88,6 @@ fn columns_by_table(groups: &Groups) -> HashMap<(&str, &str), Vec<&ListedColumn>
             .or_default()
             .push(column);
     }
-    by_table
-}
-
-fn shape(columns: &[&ListedColumn]) -> u64 {
-    let described: Vec<_> = columns.iter().map(|row| &*row[7]).collect();
-    xxh3_64(described.join("\0").as_bytes())
-}
-
-/// See [`pyql_source::watch::Watch::grown_tables`].
-pub(super) async fn grown(
-    connection: &mut SourceConnection,
-    schema: &Schema,
-    shapes: &BTreeMap<TableId, u64>,
-) -> Result<BTreeSet<TableId>> {
-    let groups = list(connection).await?;
-    let by_table = columns_by_table(&groups);
-    let mut grown = BTreeSet::new();
-    for table in schema.tables.values() {
-        let listed = by_table.get(&(table.namespace.name(), table.name.as_str()));
-        let mut columns = listed.map(Vec::as_slice).unwrap_or_default();
-        // The sixth value says whether a column is generated, and the ninth whether it is an identity.
-        while let [earlier @ .., last] = columns
-            && last[5].is_empty()
-            && last[8].is_empty()
-        {
-            columns = earlier;
-            if shapes.get(&table.id) == Some(&shape(columns)) {
-                grown.insert(table.id);
-            }
-        }
-    }
-    Ok(grown)
-}
-
-pub(super) async fn read(connection: &mut SourceConnection, schema: &Schema) -> Result<Layouts> {
-    let groups = list(connection).await?;
-    let by_table = columns_by_table(&groups);
     let layouts = schema
         .tables
         .values()
@@ -157,7 +119,13 @@ pub(super) async fn read(connection: &mut SourceConnection, schema: &Schema) -> 
                 has_transactions: true,
                 defaulted: Vec::new(),
                 columns: columns.collect::<Option<_>>()?,
-                shape: shape(own),
+                shape: xxh3_64(
+                    own.iter()
+                        .map(|row| &*row[7])
+                        .collect::<Vec<_>>()
+                        .join("\0")
+                        .as_bytes(),
+                ),
             };
             Some((table.id, Arc::new(layout)))
         });

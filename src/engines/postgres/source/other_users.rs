@@ -6,7 +6,9 @@ use pyql_db_server::connection::Result;
 use pyql_introspection::definitions::Report;
 
 use super::connection::{SourceConnection, text};
+use super::definitions::Chosen;
 use super::publications::OWNERS;
+use super::queries::COMMON;
 
 /// The maximum number of names that one sentence lists.
 const LISTED_MAX: usize = 20;
@@ -47,9 +49,14 @@ const SUBSCRIBERS: &str = "get each transaction by itself, with its changes in t
     a new primary key as DELETE and INSERT, an UPDATE that changes no value not at all, and a transaction that changes the schema with its net changes. \
     Writes to published tables are slower, since they share no commit";
 
-pub(super) async fn name(connection: &mut SourceConnection, report: &mut Report) -> Result<()> {
+pub(super) async fn name(
+    connection: &mut SourceConnection,
+    chosen: Chosen<'_>,
+    report: &mut Report,
+) -> Result<()> {
     name_jobs(connection, report).await?;
     name_host_rules(connection, report).await?;
+    name_partitions(connection, chosen, report).await?;
     let consumers = format!(
         "SELECT 'publication ' || pubname FROM {OWNERS} UNION ALL SELECT 'slot ' || slot_name FROM pg_replication_slots \
          WHERE database = current_database() AND plugin <> 'pgoutput' ORDER BY 1"
@@ -161,6 +168,33 @@ async fn name_host_rules(connection: &mut SourceConnection, report: &mut Report)
             report.ask_consent("host-rules", "", text);
         }
         None => report.notes.push(general.to_owned()),
+    }
+    Ok(())
+}
+
+async fn name_partitions(
+    connection: &mut SourceConnection,
+    chosen: Chosen<'_>,
+    report: &mut Report,
+) -> Result<()> {
+    let sql = format!(
+        "{COMMON} SELECT DISTINCT root FROM relations c WHERE relkind = 'p' \
+         OR relkind = 'r' AND EXISTS (SELECT FROM pg_inherits WHERE inhparent = c.oid) ORDER BY 1"
+    );
+    let mut tables = connection.list(&sql).await?;
+    tables.retain(|table| chosen.has(table));
+    let Some(tables) = listed(&tables) else {
+        return Ok(());
+    };
+    let text = format!(
+        "partitions that are created directly, as by pg_partman, refuse inserts through pyql, and one that is dropped directly can stop all tables until you import it again. \
+         Stop such maintenance, and create and drop the partitions of these tables through pyql: {tables}"
+    );
+    let partman = "SELECT 1 FROM pg_class WHERE relname = 'part_config' AND relkind = 'r'";
+    if connection.list(partman).await?.is_empty() {
+        report.notes.push(text);
+    } else {
+        report.ask_consent("partitions", "", text);
     }
     Ok(())
 }

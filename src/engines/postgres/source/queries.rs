@@ -5,7 +5,7 @@
 /// Precedes each query. `spaces` has the user's schemas, and `relations` what they have in
 /// `pg_class` apart from the members of extensions, among which [mirrored](crate::mirror::hide_mirrored)
 /// objects count. `root` is the flat name of a table, or of the one whose partition it is.
-pub(crate) const COMMON: &str = "
+pub(super) const COMMON: &str = "
     WITH spaces AS (
         SELECT oid, nspname FROM pg_namespace WHERE nspname !~ '^(pg_|(information_schema|pyql|pyql_kept|pyql_large_objects)$)'),
     mirrored (classid, objid) AS (SELECT split_part(own, ':', 1)::oid, split_part(own, ':', 2)::oid
@@ -143,8 +143,7 @@ pub(super) const BEFORE_TABLES: &str = "
             (SELECT string_agg(quote_literal(enumlabel), ', ' ORDER BY enumsortorder) FROM pg_enum WHERE enumtypid = t.oid))
         WHEN 'r' THEN (SELECT format('CREATE TYPE %s AS RANGE (%s)', t.oid::regtype, concat_ws(', ', 'subtype = ' || rngsubtype::regtype::text,
                 'multirange_type_name = ' || (to_jsonb(r) ->> 'rngmultitypid')::oid::regtype::text, 'canonical = ' || nullif(rngcanonical::oid, 0)::regproc::text,
-                (SELECT format('collation = %s.%I', collnamespace::regnamespace, collname) FROM pg_collation WHERE oid = rngcollation AND oid <> 100),
-                'subtype_diff = ' || nullif(rngsubdiff::oid, 0)::regproc::text))
+                (SELECT format('collation = %s.%I', collnamespace::regnamespace, collname) FROM pg_collation WHERE oid = rngcollation AND oid <> 100)))
             FROM pg_range r WHERE rngtypid = t.oid)
         WHEN 'c' THEN format('CREATE TYPE %s AS (%s)', t.oid::regtype,
             (SELECT string_agg(format('%I %s', attname, format_type(atttypid, atttypmod)), ', ' ORDER BY attnum)
@@ -340,12 +339,13 @@ pub(super) const STORAGE_OPTIONS: &str = ",
             pg_options_to_table(list) WITH ORDINALITY
         UNION ALL
         SELECT indrelid, 'CLUSTER ON', format('CLUSTER ON %I', relname), 'SET WITHOUT CLUSTER', 0
-        FROM pg_index JOIN named i ON i.oid = indexrelid WHERE indisclustered
+        FROM pg_index JOIN named i ON i.oid = indexrelid WHERE indisclustered AND NOT relispartition
         UNION ALL
         SELECT c.oid, 'replica identity', 'REPLICA IDENTITY ' || CASE relreplident WHEN 'f' THEN 'FULL' WHEN 'n' THEN 'NOTHING'
             ELSE (SELECT format('USING INDEX %I', relname) FROM pg_index JOIN pg_class i ON i.oid = indexrelid WHERE indrelid = c.oid AND indisreplident) END,
             'REPLICA IDENTITY DEFAULT', 0
-        FROM relations c WHERE relreplident <> 'd' AND relkind IN ('r', 'p') AND c.oid NOT IN (TABLE captured)
+        FROM relations c WHERE relreplident <> 'd' AND relkind IN ('r', 'p') AND (NOT relispartition OR relreplident <> 'i')
+            AND c.oid NOT IN (TABLE captured)
         UNION ALL
         SELECT attrelid, format('%s of column %s', what, attname), format('ALTER %I %s', attname, setting), format('ALTER %I %s', attname, resetting), place
         FROM pg_attribute a JOIN pg_type t ON t.oid = atttypid, LATERAL (

@@ -75,13 +75,12 @@ const PROPERTIES: &str = "
     UNION ALL
     SELECT NULL, format('materialized view %s is limited: %s', flat, CASE
         WHEN NOT has_table_privilege(oid, 'SELECT') THEN 'the user may not read it, so its rows are not copied'
-        ELSE 'the user does not own it, so after a cutover you can only refresh it directly' END)
-    FROM relations WHERE relkind = 'm' AND NOT (has_table_privilege(oid, 'SELECT') AND pg_has_role(relowner, 'USAGE'))
+        WHEN NOT pg_has_role(relowner, 'USAGE') THEN 'the user does not own it, so pyql cannot refresh it after a cutover'
+        ELSE 'after a cutover, refresh it through pyql, which only reports a refresh in the source' END)
+    FROM relations WHERE relkind = 'm'
     UNION ALL
     SELECT NULL, format('the privileges on %s are not carried: it has its default privileges in pyql', pg_describe_object(class, id, 0))
-    FROM (SELECT tableoid, oid, typacl FROM pg_type
-            WHERE oid < 16384 OR (tableoid, oid) IN (TABLE members) OR typrelid IN (SELECT oid FROM pg_class WHERE relkind <> 'c')
-        UNION ALL SELECT tableoid, oid, lanacl FROM pg_language
+    FROM (SELECT tableoid, oid, typacl FROM pg_type UNION ALL SELECT tableoid, oid, lanacl FROM pg_language
         UNION ALL SELECT tableoid, oid, proacl FROM pg_proc WHERE pronamespace = 11 OR (tableoid, oid) IN (TABLE members)
         UNION ALL SELECT tableoid, oid, relacl FROM pg_class WHERE relnamespace = 11) AS o (class, id, list)
     WHERE list IS NOT NULL AND NOT EXISTS (SELECT FROM pg_init_privs WHERE (classoid, objoid, objsubid) = (class, id, 0) AND initprivs = list)

@@ -6,11 +6,15 @@ use pyql_engine::ErrorCode;
 use pyql_engine::source::message::Scope;
 use pyql_introspection::definitions::Report;
 use pyql_source::engine::Queries;
+use pyql_types::name::joined;
 
 use super::connection::{SourceConnection, text};
 use super::definitions::Chosen;
 use super::queries::{self, COMMON};
 use super::replication::Replication;
+
+/// The maximum number of roles that a note lists.
+const LISTED_MAX: usize = 20;
 
 pub(super) async fn check(
     connection: &mut SourceConnection,
@@ -72,6 +76,33 @@ async fn refuse_distributed_tables(
     );
     for [table, text] in connection.texts(&sql).await? {
         report.refusals.extend(chosen.has(&table).then_some(text));
+    }
+    Ok(())
+}
+
+/// Names the roles whose code the agent would run: in the checks and indexes of their tables, or as
+/// an operator in its search path.
+pub(super) async fn name_trusted_roles(
+    connection: &mut SourceConnection,
+    search_path: &[String],
+    report: &mut Report,
+) -> Result<()> {
+    let path = joined(search_path.iter().map(|namespace| text(namespace)));
+    let sql = format!(
+        "WITH owners AS MATERIALIZED (SELECT DISTINCT relowner FROM pg_class WHERE relkind IN ('r', 'm') AND relpersistence <> 't') \
+         SELECT rolname FROM pg_roles r WHERE rolcanlogin AND NOT pg_has_role(r.oid, session_user, 'MEMBER') \
+         AND (has_database_privilege(r.oid, current_database(), 'CREATE') \
+             OR EXISTS (SELECT FROM pg_namespace n WHERE nspname = ANY (ARRAY[{path}]::name[]) AND has_schema_privilege(r.oid, n.oid, 'CREATE')) \
+             OR EXISTS (SELECT FROM owners WHERE pg_has_role(relowner, 'USAGE') AND pg_has_role(r.oid, relowner, 'MEMBER'))) \
+         ORDER BY 1 LIMIT {LISTED_MAX}"
+    );
+    let roles = connection.list(&sql).await?.join(", ");
+    if !roles.is_empty() {
+        let warning = format!(
+            "WARNING: roles that own tables or may create objects directly in the source can run code as the URL's user, such as {roles}. \
+             Unless you trust them, connect as the tables' owner, and revoke CREATE from other roles"
+        );
+        report.notes.insert(0, warning);
     }
     Ok(())
 }

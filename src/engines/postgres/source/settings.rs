@@ -7,7 +7,7 @@ use pyql_introspection::access::Setting;
 use pyql_introspection::definitions::Definitions;
 
 use super::connection::SourceConnection;
-use crate::search_path::{self, Until};
+use crate::search_path;
 
 /// Precedes both queries: the settings of ALTER ROLE and ALTER DATABASE, and those that change no answer.
 fn stored() -> String {
@@ -82,9 +82,9 @@ pub(super) async fn read(
     let config = connection.config.clone();
     let runtime = connection.runtime.clone();
     let mut fresh = SourceConnection::open(&config, &runtime).await?;
-    let usual = search_path::of_applications(Until::SessionEnds);
-    fresh.idle_session().run(&usual).await?;
-    let path = search_path::schemas(&mut fresh).await?;
+    let path = fresh
+        .list("SELECT pg_catalog.unnest(pg_catalog.current_schemas(false))")
+        .await?;
     fresh.idle_session().run("SET search_path = ''").await?;
     for [role, name, value, is_global, is_tuning, is_hidden] in
         fresh.texts(&(stored() + &settings())).await?

@@ -25,7 +25,6 @@ use pyql_types::{Row, Value};
 use super::drops::WaitingDrops;
 use super::tables::Tables;
 use crate::conversion::RowConversion;
-use crate::drift;
 use crate::engine::{Alteration, Connection, SchemaStep, untranslatable};
 use crate::fingerprint::stored_shapes;
 use crate::keyless;
@@ -44,11 +43,16 @@ pub(crate) async fn accept(
     changes: &[SchemaChange],
     has_written: bool,
 ) -> std::result::Result<(), SourceError> {
-    // The owner's objects must survive the statement.
+    // The owner's objects, and the owner's edits of imported objects, must survive the statement.
     let last = &Arc::new(schema.apply(changes).map_err(failed)?);
     if let Some(name) = ownership::affected_object(connection, database, schema, changes).await? {
         return Err(SourceError::Refused(format!(
             "a change that affects {name}, which pyql did not import or create,"
+        )));
+    }
+    if let Some(name) = crate::drift::changed_object(connection, schema, last).await? {
+        return Err(SourceError::Refused(format!(
+            "dropping {name}, which was changed in the source,"
         )));
     }
 
@@ -141,18 +145,6 @@ fn has_outdated_partitions(schema: &Schema, table: TableId) -> bool {
         .any(|(_, column)| root.column_named(&column.name).is_none())
 }
 
-/// Who makes the changes of a schema entry in the source.
-#[derive(Clone, Copy, Default, PartialEq)]
-pub(super) enum Maker {
-    /// The writer.
-    #[default]
-    Pyql,
-    /// Other programs have made them, and the entry has the rows of its new tables; see [`crate::drift`].
-    Followed,
-    /// Other programs have made them, and the entry has no rows; see [`is_reimport`].
-    Reimport,
-}
-
 /// A schema entry that is being applied.
 #[derive(Default)]
 pub(super) struct SchemaEntry {
@@ -162,11 +154,10 @@ pub(super) struct SchemaEntry {
     drops: WaitingDrops,
     /// The tables that the entry has created so far.
     created: Vec<TableId>,
-    /// The tables to which it has added columns.
-    grown: Vec<TableId>,
     /// Whether [`SchemaEntry::end_mirrored`] has something to do.
     has_due_parts: bool,
-    pub(super) maker: Maker,
+    /// Whether other programs have made the changes; see [`is_reimport`].
+    pub(super) is_reimport: bool,
     /// The table and position of a generated column that the last change has added. The server has
     /// computed its values at once, but for the log they are NULL until the step's rows are written.
     pub(super) unfilled: Option<(TableId, usize)>,
@@ -202,20 +193,12 @@ impl SchemaEntry {
                 .await?
                 .ok_or_else(lacks)?;
             return Ok(SchemaEntry {
-                maker: Maker::Reimport,
+                is_reimport: true,
                 ..SchemaEntry::default()
             });
         }
 
         let connection = &mut *tables.connection;
-        if let Some(first) = steps.first()
-            && drift::take_followed(connection, tables.database, before, first.changes).await?
-        {
-            return Ok(SchemaEntry {
-                maker: Maker::Followed,
-                ..SchemaEntry::of_steps(before, steps)?
-            });
-        }
         let footprint = Footprint::in_source(
             ownership::kind(connection),
             Some(tables.database),
@@ -229,11 +212,6 @@ impl SchemaEntry {
     /// Whether the entry has created the table, which may not have its write fence yet.
     pub(super) fn has_created(&self, table: TableId) -> bool {
         self.created.contains(&table)
-    }
-
-    /// Whether the log takes a table for empty, although the source has its rows already.
-    pub(super) fn finds_filled(&self, table: TableId) -> bool {
-        self.maker == Maker::Followed && (self.has_created(table) || self.grown.contains(&table))
     }
 
     /// Notes which rows of a table with an unfilled column a piece expects.
@@ -329,11 +307,11 @@ impl SchemaEntry {
         let [last, end] = &self.advance(schemas.after);
         let step = SchemaStep::new(change, schemas, last, end);
 
-        // After a direct change the user's tables have it already, and only pyql's copies of
+        // After a reimport the user's tables have the change already, and only pyql's copies of
         // rows are left.
         let is_migrated = tables.connection.migrator().is_some();
-        if self.maker != Maker::Pyql {
-            if self.maker == Maker::Followed || matches!(change, SchemaChange::DropTable(_)) {
+        if self.is_reimport {
+            if let SchemaChange::DropTable(_) = change {
                 change_copies(tables, step).await?;
             }
         } else if !is_migrated {
@@ -349,13 +327,11 @@ impl SchemaEntry {
 
         // A new table needs its write fence. With transactional DDL, `end` adds it, and otherwise the migration has.
         let syntax = tables.connection.syntax();
-        match change {
-            SchemaChange::CreateTable(table) => self.created.push(table.id),
-            SchemaChange::AddColumn { table, .. } => self.grown.push(*table),
-            _ => {}
+        if let SchemaChange::CreateTable(table) = change {
+            self.created.push(table.id);
         }
         if is_migrated
-            && self.maker == Maker::Reimport
+            && self.is_reimport
             && let SchemaChange::CreateTable(table) = change
             && !last.views.contains_key(&table.id)
         {
@@ -415,7 +391,7 @@ impl SchemaEntry {
                     .await?,
             );
         }
-        if self.maker == Maker::Reimport {
+        if self.is_reimport {
             statements.push(state::removal(syntax, entry::ALTERED));
         }
         for statement in statements {

@@ -21,11 +21,6 @@ impl Writer {
             return Ok(false);
         }
 
-        let is_filled = |request: &TableSearch<'_>| self.altering.finds_filled(request.table.id);
-        if all.iter().any(is_filled) {
-            return Ok(false);
-        }
-
         let mut assumed = Vec::with_capacity(all.len());
         for (request, rows) in all.iter().zip(found) {
             let partial::Search::Rows {

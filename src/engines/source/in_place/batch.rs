@@ -6,7 +6,7 @@ use std::collections::HashMap;
 
 use pyql_catalog::EngineKind;
 use pyql_catalog::schema::Table;
-use pyql_db_server::connection::{Outcomes, PendingCommit, Result};
+use pyql_db_server::connection::{PendingCommit, Result};
 use pyql_db_server::pages::batches;
 use pyql_engine::StorageError;
 use pyql_engine::hash::key_of;
@@ -15,7 +15,6 @@ use pyql_types::id::{Index, TableId};
 use pyql_types::{Row, Type, Value, row_bytes};
 
 use super::locate::Bookmark;
-use super::writer::Writer;
 use crate::engine::Queries;
 use crate::layout::{StoredColumn, Syntax};
 use crate::state::{self, entry};
@@ -33,19 +32,6 @@ pub(super) struct OwnTables {
     pub(super) outcomes: Target,
     /// Its rows are those of [`crate::keyless::encoded`].
     pub(super) copies: Target,
-}
-
-impl Writer {
-    pub(super) async fn queue_outcomes(&mut self, outcomes: Outcomes) -> Result<()> {
-        let row = |(index, bytes): (Index, Vec<u8>)| {
-            vec![Value::Int(index.0 as i64), Value::Bytes(bytes.into())]
-        };
-        let rows: Vec<_> = outcomes.into_iter().map(row).collect();
-        let connection = &mut *self.tables.connection;
-        self.batch
-            .queue(connection, &self.own.outcomes, Action::Insert, &rows)
-            .await
-    }
 }
 
 impl OwnTables {

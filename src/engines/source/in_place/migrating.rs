@@ -15,19 +15,15 @@ use pyql_engine::apply::DdlBatch;
 use pyql_engine::source::message::{KeylessChange, SourceError};
 use pyql_types::id::TableId;
 
-use super::alter::Maker;
 use super::alter::number_rows;
 use super::writer::Writer;
 use crate::engine::{Connection, untranslatable};
 use crate::keyless;
 use crate::layout::is_keyless;
-use crate::migration::{self, Migration, Settled, changes_rows, migrator_of};
+use crate::migration::{self, Migration, changes_rows, migrator_of};
 
 /// The pause after a failed attempt to complete a migration or its undo.
 const COMPLETION_PAUSE: Duration = Duration::from_secs(30);
-
-/// The pause after the server has refused a part of an undo. Each attempt can scan a table.
-const REFUSAL_PAUSE: Duration = Duration::from_secs(3600);
 
 const AFTER_WRITES: &str = "a schema change after writes of the same transaction";
 
@@ -77,7 +73,7 @@ impl Writer {
             let migration = Migration::new(self.tables.database, &schema, step.changes)?;
             schema = migration.after.clone();
             let due = &mut self.migrating.due;
-            due.push_back((self.altering.maker != Maker::Reimport).then_some(migration));
+            due.push_back((!self.altering.is_reimport).then_some(migration));
             due.extend(step.changes[1..].iter().map(|_| None));
         }
         Ok(())
@@ -178,8 +174,9 @@ impl Writer {
         }
         match migration::is_committed(self.connection()).await? {
             Some(false) => {
-                let settled = migration::try_settle(self.connection()).await?;
-                self.plan_completion(settled);
+                let is_undone = migration::try_settle(self.connection()).await?;
+                self.migrating.completion_due =
+                    (!is_undone).then(|| self.runtime.now() + COMPLETION_PAUSE);
             }
             Some(true) => {
                 let now = self.runtime.now();
@@ -193,26 +190,11 @@ impl Writer {
     /// Drops what a migration has hidden. Writes go on if that fails, as for another program's lock.
     pub(super) async fn complete_migration(&mut self) {
         let is_due = |due: &mut Instant| *due <= self.runtime.now();
-        if self.migrating.completion_due.take_if(is_due).is_none() {
-            return;
-        }
-        let settled = migration::try_settle(self.connection()).await;
-        self.plan_completion(settled.unwrap_or_else(|error| {
+        if self.migrating.completion_due.take_if(is_due).is_some()
+            && let Err(error) = migration::settle(self.connection()).await
+        {
             tracing::warn!(%error, "the source keeps the remains of a migration for now");
-            Settled::Locked
-        }));
-    }
-
-    /// Sets the time of the next attempt to settle the last migration, if it needs one.
-    fn plan_completion(&mut self, settled: Settled) {
-        let pause = match settled {
-            Settled::Whole => None,
-            Settled::Locked => Some(COMPLETION_PAUSE),
-            Settled::Refused(error) => {
-                tracing::error!(%error, "the source accepts no schema change until a failed migration is undone");
-                Some(REFUSAL_PAUSE)
-            }
-        };
-        self.migrating.completion_due = pause.map(|pause| self.runtime.now() + pause);
+            self.migrating.completion_due = Some(self.runtime.now() + COMPLETION_PAUSE);
+        }
     }
 }

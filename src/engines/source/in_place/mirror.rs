@@ -7,12 +7,10 @@ use std::sync::Arc;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::SequenceValues;
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::{
     Commit, LockWait, PendingCommit, Result, Schemas, TableSearch, WriteConnection, unless_damaged,
 };
-use pyql_db_server::saving::RowSaver;
 use pyql_engine::apply::DdlBatch;
 use pyql_engine::partial::{Piece, TableChanges};
 use pyql_engine::position::LogPosition;
@@ -36,7 +34,13 @@ pub(crate) struct MirrorWriter {
 impl MirrorWriter {
     pub(crate) fn new(connection: Box<dyn Connection>, runtime: &Runtime) -> MirrorWriter {
         let database = uuid::Uuid::nil();
-        let writer = Writer::new(connection, database, Arc::default(), runtime);
+        let writer = Writer::new(
+            connection,
+            database,
+            Arc::default(),
+            Arc::default(),
+            runtime,
+        );
         MirrorWriter { writer }
     }
 
@@ -192,13 +196,7 @@ impl WriteConnection for MirrorWriter {
         self.writer.commit(commit).await
     }
 
-    async fn replace(
-        &mut self,
-        old: Option<&Schema>,
-        copy: &mut dyn CopyReader,
-        permit: Option<&Permit>,
-        _: &mut dyn RowSaver,
-    ) -> Result<()> {
+    async fn replace(&mut self, old: Option<&Schema>, copy: &mut dyn CopyReader) -> Result<()> {
         let schema = copy.schema().clone();
         let position = copy.log_position();
         let syntax = self.writer.connection().syntax();
@@ -216,7 +214,7 @@ impl WriteConnection for MirrorWriter {
         ))
         .await?;
         self.writer.connection().plan_for_scans().await?;
-        self.mirror()?.begin_copy(old, &schema, permit).await?;
+        self.mirror()?.begin_copy(old, &schema).await?;
         self.writer.tables.use_schema(&schema);
 
         for table in schema.tables.values() {

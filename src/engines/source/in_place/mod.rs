@@ -28,7 +28,6 @@ mod reinsert;
 mod repair;
 mod replace;
 mod rows;
-mod saving;
 mod sequences;
 mod spellings;
 mod storing;
@@ -40,6 +39,7 @@ mod writer;
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;
 use pyql_catalog::schema::Schema;
@@ -57,7 +57,7 @@ pub(crate) use self::mirror::MirrorWriter;
 pub(crate) use self::reader::Reader;
 pub(crate) use self::sequences::SequenceEntries;
 use self::tables::{LayoutCache, shapes};
-pub(crate) use self::tampering::check_tables;
+pub(crate) use self::unlogged::Overwritable;
 use crate::engine::{Connection, Engine};
 use crate::fingerprint::shape_statements;
 use crate::state::{self, entry};
@@ -66,15 +66,22 @@ pub(crate) struct InPlace {
     engine: Arc<dyn Engine>,
     database: uuid::Uuid,
     layouts: Arc<LayoutCache>,
+    may_repair: Arc<Mutex<Overwritable>>,
     planner: Planner,
 }
 
 impl InPlace {
-    pub(crate) fn new(engine: Arc<dyn Engine>, database: uuid::Uuid, planner: Planner) -> InPlace {
+    pub(crate) fn new(
+        engine: Arc<dyn Engine>,
+        database: uuid::Uuid,
+        may_repair: Arc<Mutex<Overwritable>>,
+        planner: Planner,
+    ) -> InPlace {
         InPlace {
             engine,
             database,
             layouts: Arc::default(),
+            may_repair,
             planner,
         }
     }
@@ -120,8 +127,13 @@ impl Server for InPlace {
 
     async fn writing(&self, runtime: &Runtime, _: Index) -> Result<Box<dyn WriteConnection>> {
         let connection = self.engine.connect(runtime).await?;
-        let mut writer =
-            writer::Writer::new(connection, self.database, self.layouts.clone(), runtime);
+        let mut writer = writer::Writer::new(
+            connection,
+            self.database,
+            self.may_repair.clone(),
+            self.layouts.clone(),
+            runtime,
+        );
         writer.planner = Some(self.planner);
         Ok(Box::new(writer))
     }
@@ -139,7 +151,7 @@ pub(crate) async fn adoption(
     let shapes = shapes(schema, &connection.layouts(schema).await?)?;
     let statements = [
         format!("DELETE FROM {}", syntax.own("source_outcomes")),
-        crate::drift::forgetting(syntax),
+        state::removal(syntax, entry::VERSIONS),
         state::put_statements(syntax, entry::SCHEMA, 0, schema)?,
         shape_statements(syntax, &shapes)?,
         state::put_statements(syntax, entry::POSITION, position.applied.0, position)?,

@@ -1,16 +1,12 @@
 //! Makes the source's rows those of another replica, row by row. Only its owner can ask for that,
-//! unless a crash has emptied [unlogged tables](super::unlogged). Each row is saved before it is
-//! updated or deleted.
+//! unless a crash has emptied [unlogged tables](super::unlogged).
 
 use std::collections::HashMap;
-use std::collections::hash_map::Entry;
 use std::ops::Range;
 
 use pyql_base::limits::watchdog;
-use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::Table;
 use pyql_db_server::connection::Result;
-use pyql_db_server::saving::RowSaver;
 use pyql_engine::StorageError;
 use pyql_engine::hash::key_of;
 use pyql_engine::source::message::KeylessChange;
@@ -20,7 +16,6 @@ use pyql_types::write::RowHash;
 use pyql_types::{Row, Value, row_bytes};
 
 use super::rows::{self, RowChanges};
-use super::saving::SavedQuery;
 use super::tables::Tables;
 use crate::engine::Connection;
 use crate::keyless;
@@ -113,15 +108,13 @@ fn next_rows(
     Ok(after.is_some().then_some(rows))
 }
 
-/// Repairs a table in the open transaction. Without a permit for the table, it fails if any rows differ.
+/// Repairs a table in the open transaction. Without `may_overwrite`, it fails if any rows differ.
 pub(super) async fn table(
     tables: &mut Tables,
     table: &Table,
     copy: &mut dyn CopyReader,
-    permit: Option<&Permit>,
-    saver: &mut dyn RowSaver,
+    may_overwrite: bool,
 ) -> Result<()> {
-    let is_view = tables.schema.views.contains_key(&table.id);
     let layout = tables.layout(table).await?;
     let width = table.visible().count();
     let connection = &mut *tables.connection;
@@ -146,12 +139,8 @@ pub(super) async fn table(
     }
 
     // The copies of rows without a key are pyql's own, so they are repaired without consent.
-    if let Some(buckets) = of_copies
-        && repair_copies(connection, table, copy, buckets).await?
-        && is_view
-        && let Some(mirror) = connection.mirror()
-    {
-        mirror.refresh_at_finish(table.id).await?;
+    if let Some(buckets) = of_copies {
+        repair_copies(connection, table, copy, buckets).await?;
     }
 
     // The source stores no rows for this table, so there is nothing to compare.
@@ -166,98 +155,34 @@ pub(super) async fn table(
     }
 
     // The user's rows may be the right ones, so only their owner can give them up.
-    let Some(permit) = permit.filter(|permit| permit.covers(table.id)) else {
+    if !may_overwrite {
         return Err(StorageError::tampered(format!(
             "its own table {} differs from that of the other replicas",
             table.flat_name()
         )));
-    };
-    let query = SavedQuery::of(connection, &layout).await?;
+    }
     let overwrite = Overwrite {
         connection,
-        query,
-        saver,
-        unknown_values: HashMap::new(),
         layout: &layout,
         copy,
         buckets: &buckets,
         written: 0,
     };
-    overwrite.run(permit).await
-}
-
-/// The rows of one table of a copy.
-pub(super) struct Wanted<'a> {
-    pub(super) copy: &'a mut dyn CopyReader,
-    pub(super) table: &'a Table,
-    /// Gives rows the form in which they are read from the source.
-    pub(super) stored: &'a (dyn Fn(&[Row]) -> Vec<Row> + Sync),
-}
-
-impl Wanted<'_> {
-    fn visit(&mut self, visit: &mut dyn FnMut(Row)) -> Result<()> {
-        let mut after = None;
-        while let Some(rows) = next_rows(self.copy, self.table, &mut after)? {
-            (self.stored)(&rows).into_iter().for_each(&mut *visit);
-        }
-        Ok(())
-    }
-}
-
-/// Saves the rows of a query that a copy lacks, or has with other values. It changes nothing.
-pub(super) async fn save_surplus(
-    connection: &mut dyn Connection,
-    query: &SavedQuery,
-    mut wanted: Wanted<'_>,
-    saver: &mut dyn RowSaver,
-) -> Result<()> {
-    let sql = format!("SELECT count(*) FROM {}", query.rows);
-    let present = state::number(connection, &sql).await?.unwrap_or(0) as usize;
-    if present == 0 {
-        return Ok(());
-    }
-    let mut buckets = Buckets::for_rows(present);
-    wanted.visit(&mut |row| buckets.add_copied(&row))?;
-    query.open(connection).await?;
-    visit_rows(connection, &mut |row| buckets.add_own(&row)).await?;
-    if buckets.differing() == 0 {
-        return Ok(());
-    }
-    for part in buckets.parts() {
-        let mut surplus = Multiset::new();
-        query.open(connection).await?;
-        visit_rows(connection, &mut |row| {
-            if buckets.may_differ_in(&part, &row) {
-                *surplus.entry(row_hash(&row)).or_default() += 1;
-            }
-        })
-        .await?;
-        wanted.visit(&mut |row| {
-            take(&mut surplus, &row);
-        })?;
-        query.open(connection).await?;
-        while let rows = connection.next().await?
-            && !rows.is_empty()
-        {
-            for row in rows.iter().filter(|row| take(&mut surplus, row)) {
-                saver.save(&query.table, row, None)?;
-            }
-        }
-    }
+    let rows = overwrite.run().await?;
+    tracing::warn!(table = %table.flat_name(), rows, "rows of the source are overwritten");
     Ok(())
 }
 
 /// Writes the [copies](keyless) of rows again in the buckets that differ. `buckets` has the sums of `copy`.
-/// Returns whether any differed.
 async fn repair_copies(
     connection: &mut dyn Connection,
     table: &Table,
     copy: &mut dyn CopyReader,
     mut buckets: Buckets,
-) -> Result<bool> {
+) -> Result<()> {
     keyless::scan_encoded(connection, table.id, &mut |row| buckets.add_own(&row)).await?;
     if buckets.differing() == 0 {
-        return Ok(false);
+        return Ok(());
     }
 
     // One statement is faster than removing most rows by their keys, and needs no memory for them.
@@ -285,16 +210,12 @@ async fn repair_copies(
             .collect();
         keyless::change(connection, &puts).await?;
     }
-    Ok(true)
+    Ok(())
 }
 
 /// Writes the differences of one table. Differences that exceed the [`budget`] cost more scans.
 struct Overwrite<'a> {
     connection: &'a mut dyn Connection,
-    query: SavedQuery,
-    saver: &'a mut dyn RowSaver,
-    /// What the wrong rows have in the columns that pyql does not know, by the hashes of the rest.
-    unknown_values: HashMap<RowHash, Vec<Row>>,
     layout: &'a Layout,
     copy: &'a mut dyn CopyReader,
     buckets: &'a Buckets,
@@ -302,7 +223,8 @@ struct Overwrite<'a> {
 }
 
 impl Overwrite<'_> {
-    async fn run(mut self, permit: &Permit) -> Result<()> {
+    /// Returns the number of written rows.
+    async fn run(mut self) -> Result<usize> {
         let parts = self.buckets.parts();
         let mut of_last = None;
         for part in &parts {
@@ -320,9 +242,7 @@ impl Overwrite<'_> {
             };
             self.insert_missing(part, present).await?;
         }
-        let table = self.layout.table.flat_name();
-        tracing::warn!(%table, rows = self.written, permit = ?permit.purpose(), "rows of the source are overwritten");
-        Ok(())
+        Ok(self.written)
     }
 
     /// Reads the source's rows that may differ in a part of the buckets.
@@ -356,16 +276,9 @@ impl Overwrite<'_> {
         while !unwanted.is_empty() {
             let mut wrong = Vec::new();
             let mut room = budget();
-            let unknown_values = &mut self.unknown_values;
-            self.query.open(self.connection).await?;
-            visit_rows(self.connection, &mut |mut row| {
-                if room > 0 && take(&mut unwanted, &row[..width]) {
+            scan(self.connection, self.layout, &mut |row| {
+                if room > 0 && take(&mut unwanted, &row) {
                     room = room.saturating_sub(row_bytes(&row));
-                    let unknown = row.split_off(width);
-                    if !unknown.is_empty() {
-                        let of_row = unknown_values.entry(row_hash(&row)).or_default();
-                        of_row.push(unknown);
-                    }
                     wrong.push(row);
                 }
             })
@@ -385,7 +298,12 @@ impl Overwrite<'_> {
     async fn replace(&mut self, wrong: Vec<Row>, present: &mut Multiset) -> Result<()> {
         let table = &*self.layout.table;
         if is_keyless(table) {
-            return self.overwrite(wrong, Vec::new()).await;
+            return rows::write(
+                self.connection,
+                self.layout,
+                &pair(table, wrong, Vec::new()),
+            )
+            .await;
         }
         let width = self.layout.columns.len();
         let key = |row: &Row| encode_key(&key_of(table, row));
@@ -418,41 +336,15 @@ impl Overwrite<'_> {
                     }
                 }
                 if !is_first_pass && bytes > budget() {
-                    self.overwrite(std::mem::take(&mut old), std::mem::take(&mut new))
-                        .await?;
+                    let changes = pair(table, std::mem::take(&mut old), std::mem::take(&mut new));
+                    rows::write(self.connection, self.layout, &changes).await?;
                     bytes = 0;
                 }
             }
             old.extend(std::mem::replace(&mut wrong, postponed).into_values());
-            self.overwrite(old, new).await?;
+            rows::write(self.connection, self.layout, &pair(table, old, new)).await?;
         }
         Ok(())
-    }
-
-    /// Saves the `old` rows, and then updates or deletes them.
-    async fn overwrite(&mut self, old: Vec<Row>, new: Vec<Row>) -> Result<()> {
-        let changes = pair(&self.layout.table, old, new);
-        for held in &changes.deleted {
-            self.save(held, None)?;
-        }
-        for (held, agreed) in &changes.updated {
-            self.save(held, Some(&agreed[..]))?;
-        }
-        if !self.layout.has_transactions {
-            self.saver.keep()?;
-        }
-        rows::write(self.connection, self.layout, &changes).await
-    }
-
-    fn save(&mut self, held: &[Value], agreed: Option<&[Value]>) -> Result<()> {
-        let mut whole = held.to_vec();
-        if let Entry::Occupied(mut unknown) = self.unknown_values.entry(row_hash(held)) {
-            whole.extend(unknown.get_mut().pop().unwrap_or_default());
-            if unknown.get().is_empty() {
-                unknown.remove();
-            }
-        }
-        self.saver.save(&self.query.table, &whole, agreed)
     }
 
     async fn insert_missing(&mut self, part: &Range<usize>, mut present: Multiset) -> Result<()> {
@@ -477,14 +369,6 @@ async fn scan(
     visit: &mut (dyn FnMut(Row) + Send),
 ) -> Result<()> {
     connection.open(&layout.select(), &layout.columns).await?;
-    visit_rows(connection, visit).await
-}
-
-/// Visits the rows of the open query.
-async fn visit_rows(
-    connection: &mut dyn Connection,
-    visit: &mut (dyn FnMut(Row) + Send),
-) -> Result<()> {
     while let rows = connection.next().await?
         && !rows.is_empty()
     {

@@ -1,13 +1,13 @@
 //! Repairs a source from a copy of another replica, in one transaction.
 //!
-//! Managed tables are replaced. Adopted tables are only overwritten with a [`Permit`], for the owner's repair
+//! Managed tables are replaced. Adopted tables are only overwritten if their owner has asked for that,
 //! or to refill [unlogged tables](super::unlogged). Otherwise they must have the rows of the copy already,
 //! because a replica has only one position. A PostgreSQL source first gets the definitions that it has missed.
 
-use pyql_catalog::permit::{Permit, Purpose};
+use std::sync::Arc;
+
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::Result;
-use pyql_db_server::saving::RowSaver;
 use pyql_engine::StorageError;
 use pyql_engine::hash::key_of;
 use pyql_engine::source::message::KeylessChange;
@@ -16,8 +16,8 @@ use pyql_types::id::Index;
 
 use super::managed::ReadableTables;
 use super::repair;
+use super::unlogged::Overwritable;
 use super::writer::Writer;
-use crate::drift;
 use crate::engine::Connection;
 use crate::fingerprint::stored_shapes;
 use crate::keyless;
@@ -29,19 +29,15 @@ impl Writer {
     pub(super) async fn take_copy(
         &mut self,
         copy: &mut dyn CopyReader,
-        permit: Option<&Permit>,
-        saver: &mut dyn RowSaver,
+        allowed: &Overwritable,
     ) -> Result<()> {
-        let permit = permit.filter(|permit| permit.is_for(self.tables.database));
         let schema = copy.schema().clone();
         let position = copy.log_position();
         let syntax = self.connection().syntax();
         self.forget_transaction();
         (self.altering, self.lost_shapes) = Default::default();
-        self.begin_copy(&schema, permit).await?;
-        self.save_readable(copy, saver).await?;
-        let pending = drift::pending(self.connection()).await?;
-        self.redefine(copy, permit, saver).await?;
+        self.begin_copy(&schema, allowed).await?;
+        self.redefine(&schema).await?;
         self.tables.use_schema(&schema);
         self.survey(true).await?;
 
@@ -59,10 +55,9 @@ impl Writer {
             } else if self.tables.is_mirrored(table.id) {
                 self.copy_mirrored(table, copy).await?;
             } else {
-                repair::table(&mut self.tables, table, copy, permit, saver).await?;
+                repair::table(&mut self.tables, table, copy, allowed.has(table.id)).await?;
             }
         }
-        saver.keep()?;
 
         self.copy_outcomes(copy).await?;
         self.fill_marker().await?;
@@ -72,9 +67,6 @@ impl Writer {
         self.finish_mirrored(&schema).await?;
         let stored = self.storing(&schema).await?;
         self.update_readable().await?;
-        if let Some(pending) = pending {
-            drift::note_own(self.connection(), &pending).await?;
-        }
         let statements = [
             stored,
             state::put_statements(syntax, entry::POSITION, position.applied.0, &position)?,
@@ -88,19 +80,12 @@ impl Writer {
     }
 
     /// Gives the database the definitions of a copy, if its engine can.
-    async fn redefine(
-        &mut self,
-        copy: &mut dyn CopyReader,
-        permit: Option<&Permit>,
-        saver: &mut dyn RowSaver,
-    ) -> Result<()> {
-        let schema = &copy.schema().clone();
+    async fn redefine(&mut self, schema: &Arc<Schema>) -> Result<()> {
         let (Some(planner), Some(_)) = (self.planner, self.connection().mirror()) else {
             return Ok(());
         };
         let stored = state::schema(self.connection()).await?.unwrap_or_default();
         self.tables.use_schema(&stored);
-        self.save_redefined(copy, saver).await?;
         let present = self.tables.present.clone();
         let mut shapes = stored_shapes(self.connection()).await?;
         let layouts = self.connection().layouts(&present).await?;
@@ -114,10 +99,15 @@ impl Writer {
             .filter(|id| schema.table(**id).is_none());
         let clearing: Vec<_> = dropped.map(|id| KeylessChange::Clear(*id)).collect();
         keyless::change(self.connection(), &clearing).await?;
+        if stored.version != schema.version {
+            // The objects that it replaces must not be taken for direct changes.
+            let removal = state::removal(self.connection().syntax(), entry::VERSIONS);
+            self.connection().run(&removal).await?;
+        }
         self.connection().plan_for_scans().await?;
         self.mirroring.is_unfinished = true;
         self.mirror()?
-            .begin_repair([&stored, schema], &damaged, planner, permit)
+            .begin_repair([&stored, schema], &damaged, planner)
             .await
     }
 
@@ -135,14 +125,13 @@ impl Writer {
     }
 
     /// Begins the transaction, and deletes what the copy replaces.
-    async fn begin_copy(&mut self, schema: &Schema, permit: Option<&Permit>) -> Result<()> {
+    async fn begin_copy(&mut self, schema: &Schema, allowed: &Overwritable) -> Result<()> {
         let connection = &mut *self.tables.connection;
         let database = self.tables.database;
         let syntax = connection.syntax();
         let adopted = schema.adopted_by(database);
-        let purpose = permit.map(Permit::purpose);
-        let is_refill = purpose == Some(Purpose::Refill);
-        if purpose == Some(Purpose::Repair) {
+        let is_refill = matches!(allowed, Overwritable::Only(_));
+        if matches!(allowed, Overwritable::All) {
             close_fence(connection, &adopted).await?;
         } else if is_refill && !self.lacks_unlogged {
             return Err(StorageError::failed("the unlogged tables need no refill"));

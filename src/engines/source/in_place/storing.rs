@@ -9,7 +9,7 @@ use super::tables::{Tables, shapes};
 use super::writer::Writer;
 use crate::fingerprint::shape_statements;
 use crate::suspend::unaltered;
-use crate::{arrival, drift, shard_tables, state};
+use crate::{arrival, shard_tables, state};
 
 impl Writer {
     /// The statements that store a schema, with the shapes that the tables have now.
@@ -27,12 +27,8 @@ impl Writer {
             shapes.entry(id).and_modify(|shape| *shape = lost);
         }
         let shapes = shape_statements(syntax, &shapes)?;
-        let stored = state::schema_statements(self.connection(), database, schema).await?;
-        let mut statements = vec![stored, shapes];
-        if self.connection().watch().is_some() {
-            statements.push(drift::keeping_up(syntax, schema.version));
-        }
-        Ok(statements.join("; "))
+        let schema = state::schema_statements(self.connection(), database, schema).await?;
+        Ok(format!("{schema}; {shapes}"))
     }
 
     /// Makes the readable tables follow the schema, as far as the open transaction can.

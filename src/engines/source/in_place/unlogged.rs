@@ -16,6 +16,27 @@ use crate::engine::Queries;
 use crate::layout::Syntax;
 use crate::state::{self, MARKER};
 
+/// The adopted tables whose rows the next copy may overwrite.
+#[derive(Default)]
+pub(crate) enum Overwritable {
+    #[default]
+    Nothing,
+    /// These tables, for a refill.
+    Only(BTreeSet<TableId>),
+    /// The owner has asked for a repair.
+    All,
+}
+
+impl Overwritable {
+    pub(super) fn has(&self, table: TableId) -> bool {
+        match self {
+            Overwritable::Nothing => false,
+            Overwritable::Only(tables) => tables.contains(&table),
+            Overwritable::All => true,
+        }
+    }
+}
+
 /// Whether the marker has lost its row; `None` if there is no marker.
 pub(super) async fn is_emptied(connection: &mut dyn Queries) -> Result<Option<bool>> {
     let syntax = connection.syntax();

@@ -3,16 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use pyql_base::invariant;
 use pyql_base::runtime::{Instant, Runtime};
 use pyql_catalog::SequenceValues;
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::{
-    Commit, PendingCommit, Result, Schemas, TableSearch, WriteConnection,
+    Commit, Outcomes, PendingCommit, Result, Schemas, TableSearch, WriteConnection,
 };
-use pyql_db_server::saving::RowSaver;
 use pyql_engine::StorageError;
 use pyql_engine::apply::DdlBatch;
 use pyql_engine::partial::{self, Piece, TableChanges};
@@ -26,7 +25,7 @@ use pyql_types::id::{ClusterId, Index, TableId};
 use pyql_types::write::Write;
 use pyql_types::{Row, Type, Value};
 
-use super::alter::{Maker, SchemaEntry, is_made_in_place, lost_shapes};
+use super::alter::{SchemaEntry, is_made_in_place, lost_shapes};
 use super::batch::{Batch, OwnTables};
 use super::key_changes::KeyChanges;
 use super::managed::{ManagedChange, ReadableTables};
@@ -36,6 +35,7 @@ use super::rows::RowChanges;
 use super::sequences::SequenceEntries;
 use super::tables::{LayoutCache, Search, Tables};
 use super::undo::UndoLog;
+use super::unlogged::Overwritable;
 use super::{read_back, referenced, repair, rows};
 use crate::drift;
 use crate::engine::{Connection, ForeignKey};
@@ -53,18 +53,19 @@ pub(super) struct Writer {
     /// Whether [`Writer::finish_changes`] may have something to do.
     pub(super) is_unfinished: bool,
     pub(super) runtime: Runtime,
+    may_repair: Arc<Mutex<Overwritable>>,
     /// Whether the [marker](super::unlogged) has lost its row.
     pub(super) lacks_unlogged: bool,
     pub(super) altering: SchemaEntry,
-    /// The direct changes from before the schema entries of the open transaction, if it has made any.
-    pending: Option<drift::Pending>,
+    /// The oids of the objects that the open schema entry has defined.
+    redefined: BTreeSet<u32>,
     /// When the source's definitions are checked next.
     pub(super) shapes_due: Instant,
     /// The shapes that the open schema entry must keep, so that the next check fails.
     pub(super) lost_shapes: BTreeMap<TableId, u64>,
     /// The foreign keys of the tables that were not imported, as of the last such check.
     pub(super) outside_keys: Vec<ForeignKey>,
-    pub(super) own: OwnTables,
+    own: OwnTables,
     sequences: SequenceEntries,
     pub(super) batch: Batch,
     pub(super) undo: UndoLog,
@@ -79,6 +80,7 @@ impl Writer {
     pub(super) fn new(
         connection: Box<dyn Connection>,
         database: uuid::Uuid,
+        may_repair: Arc<Mutex<Overwritable>>,
         reader_layouts: Arc<LayoutCache>,
         runtime: &Runtime,
     ) -> Writer {
@@ -89,9 +91,10 @@ impl Writer {
             reader_layouts,
             is_unfinished: true,
             runtime: runtime.clone(),
+            may_repair,
             lacks_unlogged: false,
             altering: SchemaEntry::default(),
-            pending: None,
+            redefined: BTreeSet::new(),
             shapes_due: runtime.now(),
             lost_shapes: BTreeMap::new(),
             outside_keys: Vec::new(),
@@ -107,6 +110,19 @@ impl Writer {
 
     pub(super) fn connection(&mut self) -> &mut dyn Connection {
         &mut *self.tables.connection
+    }
+
+    async fn record_versions(&mut self) -> Result<()> {
+        if self.tables.is_mirror {
+            return Ok(());
+        }
+        let redefined = std::mem::take(&mut self.redefined);
+        drift::record(
+            &mut *self.tables.connection,
+            &self.tables.adopted,
+            &redefined,
+        )
+        .await
     }
 
     /// See [`crate::engine::Catalog::survey`].
@@ -301,16 +317,7 @@ impl Writer {
     /// already. The hidden table of the import's progress is not the user's at all.
     fn skips_rows_of(&self, table: TableId) -> bool {
         let schema = &self.tables.schema;
-        self.altering.maker == Maker::Reimport && stores_rows(schema, table)
-            || schema.is_progress_table(table.0)
-    }
-
-    /// The layout of a table, unless the source has the rows of the open entry already.
-    async fn written_layout(&mut self, table: &Table) -> Result<Option<Arc<Layout>>> {
-        if self.altering.maker == Maker::Followed {
-            return Ok(None);
-        }
-        self.tables.layout(table).await
+        self.altering.is_reimport && stores_rows(schema, table) || schema.is_progress_table(table.0)
     }
 
     /// Queues the changes of a table, unless they must be written `at_once` or need answers in between.
@@ -350,7 +357,7 @@ impl Writer {
         }
 
         // The source stores no rows for a partitioned table, and fills a materialized view itself.
-        let Some(layout) = self.written_layout(table).await? else {
+        let Some(layout) = self.tables.layout(table).await? else {
             return Ok(());
         };
 
@@ -440,6 +447,17 @@ impl Writer {
         }
         Ok(())
     }
+
+    pub(super) async fn queue_outcomes(&mut self, outcomes: Outcomes) -> Result<()> {
+        let row = |(index, bytes): (Index, Vec<u8>)| {
+            vec![Value::Int(index.0 as i64), Value::Bytes(bytes.into())]
+        };
+        let rows: Vec<_> = outcomes.into_iter().map(row).collect();
+        let connection = &mut *self.tables.connection;
+        self.batch
+            .queue(connection, &self.own.outcomes, Action::Insert, &rows)
+            .await
+    }
 }
 
 #[boxed_async]
@@ -478,11 +496,8 @@ impl WriteConnection for Writer {
         self.is_unfinished = true;
         self.follow_marker().await?;
         self.survey(false).await?;
-        if let Err(error) = drift::begin_watching(self.connection()).await {
-            // The leader's next look tries again.
-            tracing::debug!(%error, "the source's definitions are not watched yet");
-            self.connection().run("ROLLBACK").await?;
-        }
+        self.redefined.clear();
+        self.record_versions().await?;
         Ok(Some((position, schema)))
     }
 
@@ -558,7 +573,7 @@ impl WriteConnection for Writer {
     }
 
     async fn begin(&mut self, applied: Index) -> Result<()> {
-        (self.altering, self.pending) = Default::default();
+        self.altering = SchemaEntry::default();
         self.forget_transaction();
         self.check_shapes().await?;
         self.finish_changes().await?;
@@ -582,9 +597,6 @@ impl WriteConnection for Writer {
             else {
                 continue;
             };
-            if self.altering.finds_filled(request.table.id) {
-                continue;
-            }
             let search = Search {
                 positions,
                 values: request.values,
@@ -686,9 +698,6 @@ impl WriteConnection for Writer {
         self.connection().plan_for_scans().await?;
         self.altering = SchemaEntry::begin(&mut self.tables, before, steps).await?;
         self.lost_shapes = lost_shapes(&mut self.tables).await?;
-        if self.altering.maker == Maker::Pyql && self.pending.is_none() {
-            self.pending = drift::pending(self.connection()).await?;
-        }
         self.begin_migrations(before, steps).await
     }
 
@@ -709,6 +718,7 @@ impl WriteConnection for Writer {
             self.change_managed(change, schemas).await?;
         } else {
             self.altering.end_mirrored(&mut self.tables).await?;
+            self.redefined.extend(drift::redefined(before, change));
             self.altering
                 .change(&mut self.tables, change, schemas)
                 .await?;
@@ -722,9 +732,8 @@ impl WriteConnection for Writer {
     async fn end_steps(&mut self, after: &Schema) -> Result<()> {
         self.flush().await?;
         let altering = std::mem::take(&mut self.altering);
-        self.lost_shapes.retain(|id, _| !altering.finds_filled(*id));
         if !self.tables.is_mirror {
-            self.survey(altering.maker == Maker::Reimport).await?;
+            self.survey(altering.is_reimport).await?;
             altering.end(&mut self.tables, after).await?;
             self.end_migrations().await?;
         }
@@ -753,10 +762,7 @@ impl WriteConnection for Writer {
             sql.push_str(&self.sequences.forget_dropped(syntax, schema));
             self.connection().run(&sql).await?;
             self.update_readable().await?;
-            if let Some(pending) = self.pending.take() {
-                drift::note_own(self.connection(), &pending).await?;
-            }
-            self.connection().exclude_other_roles(schema).await?;
+            self.record_versions().await?;
         }
 
         // The position commits with the rows, so that no entry is applied twice after a crash.
@@ -810,14 +816,9 @@ impl WriteConnection for Writer {
         Ok(pending)
     }
 
-    async fn replace(
-        &mut self,
-        _: Option<&Schema>,
-        copy: &mut dyn CopyReader,
-        permit: Option<&Permit>,
-        saver: &mut dyn RowSaver,
-    ) -> Result<()> {
-        self.take_copy(copy, permit, saver).await
+    async fn replace(&mut self, _: Option<&Schema>, copy: &mut dyn CopyReader) -> Result<()> {
+        let allowed = std::mem::take(&mut *self.may_repair.lock());
+        self.take_copy(copy, &allowed).await
     }
 
     async fn load_sequences(&mut self) -> Result<SequenceValues> {

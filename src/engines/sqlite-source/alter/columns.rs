@@ -7,7 +7,7 @@ use pyql_types::Value;
 use pyql_types::id::ColumnId;
 use pyql_types::name::quote;
 
-use super::definitions::{STORED, names, numbered_key};
+use super::definitions::{names, numbered_key};
 use super::rebuild::{TableEditor, stored_sql};
 use super::{Result, breaks};
 use crate::probes;
@@ -99,21 +99,11 @@ impl TableEditor<'_> {
     }
 
     pub(super) fn set_generated(&mut self, id: ColumnId) -> Result<()> {
-        self.edit_generated(self.new.find(id)?)?;
-        self.rebuild()
-    }
-
-    /// Writes the expression of a column again, or removes it. A VIRTUAL column stays so.
-    pub(super) fn edit_generated(&mut self, column: &Column) -> Result<()> {
-        let storage = if self.sql.is_virtual(&column.name) {
-            "VIRTUAL"
-        } else {
-            STORED
-        };
-        let generated = self.new.generated(column, storage)?;
+        let column = self.new.find(id)?;
+        let generated = self.new.generated(column)?;
         self.sql
             .set_clause(&column.name, ClauseKind::Generated, generated.as_deref());
-        Ok(())
+        self.rebuild()
     }
 
     pub(super) fn set_not_null(&mut self, id: ColumnId) -> Result<()> {

@@ -20,9 +20,6 @@ use crate::typing::DIGITS_TYPE;
 /// The clause of a `citext` column.
 pub(super) const NOCASE: &str = "COLLATE NOCASE";
 
-/// How the file keeps the generated columns that pyql creates.
-pub(super) const STORED: &str = "STORED";
-
 /// Translates the definitions of one table.
 pub(super) struct Definitions<'a> {
     pub(super) table: &'a Arc<Table>,
@@ -162,18 +159,18 @@ impl<'a> Definitions<'a> {
         let mut parts = vec![self.declared(column)?];
         parts.extend(column.not_null.then(|| "NOT NULL".to_owned()));
         parts.extend(self.default(column)?);
-        parts.extend(self.generated(column, STORED)?);
+        parts.extend(self.generated(column)?);
         Ok(parts.join(" "))
     }
 
-    pub(super) fn generated(&self, column: &Column, storage: &str) -> Translation<Option<String>> {
+    pub(super) fn generated(&self, column: &Column) -> Translation<Option<String>> {
         let Some(sql) = &column.generated else {
             return Ok(None);
         };
         let value = self.translate("the generated value", sql, |bound| {
             self.assigned(bound, column)
         })?;
-        Ok(Some(format!("GENERATED ALWAYS AS ({value}) {storage}")))
+        Ok(Some(format!("GENERATED ALWAYS AS ({value}) STORED")))
     }
 
     /// The clause of the primary key. For a [numbered key](numbered_key), it belongs to the column.

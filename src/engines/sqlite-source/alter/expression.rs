@@ -10,7 +10,6 @@ use pyql_expression::evaluate::{NoScope, evaluate, walk};
 use pyql_expression::expression::{Expression, ExpressionKind as Kind};
 use pyql_expression::function::{FunctionRef, Intrinsic, Volatility};
 use pyql_expression::stored;
-use pyql_introspection::translate::{SQLITE_RANDOM, SQLITE_RANDOM_DIGITS, SQLITE_RANDOM_UUID};
 use pyql_source::engine::Translation;
 use pyql_source::layout::{StoredColumn, fits_float};
 use pyql_types::name::joined;
@@ -27,6 +26,13 @@ const TEXT_FUNCTIONS: [[&str; 2]; 5] = [
     ["strpos", "instr"],
     ["position", "instr"],
 ];
+
+/// A random UUID of version 4.
+const NEW_UUID: &str = "lower(hex(randomblob(4)) || '-' || hex(randomblob(2)) || '-4' || substr(hex(randomblob(2)), 2) || '-' \
+    || substr('89ab', 1 + (random() & 3), 1) || substr(hex(randomblob(2)), 2) || '-' || hex(randomblob(6)))";
+
+/// A random number from 0 up to 1, of 53 bits.
+const RANDOM: &str = "((random() & 9007199254740991) / 9007199254740992.0)";
 
 pub(super) fn is_text(ty: &Type) -> bool {
     matches!(ty, Type::Text | Type::Varchar(_))
@@ -377,15 +383,15 @@ impl Definitions<'_> {
             },
         ] = arguments
             && function.name == "md5"
-            && self.value(operand)? == SQLITE_RANDOM
+            && self.value(operand)? == RANDOM
         {
-            return Some(SQLITE_RANDOM_DIGITS.to_owned());
+            return Some("lower(hex(randomblob(16)))".to_owned());
         }
         let list = joined(self.values(arguments)?);
         let is_positive =
             |number: &Expression| matches!(self.constant(number), Some(Value::Int(1..)));
         let name = match (function.intrinsic, arguments) {
-            (Some(Intrinsic::NewUuid), []) => return Some(SQLITE_RANDOM_UUID.to_owned()),
+            (Some(Intrinsic::NewUuid), []) => return Some(NEW_UUID.to_owned()),
             (Some(Intrinsic::Abs), [_]) => "abs",
             (Some(Intrinsic::CharLength), [_]) => "length",
             (Some(Intrinsic::OctetLength), [only])
@@ -399,7 +405,7 @@ impl Definitions<'_> {
             (Some(Intrinsic::Substring), [_, bounds @ ..]) if bounds.iter().all(is_positive) => {
                 "substr"
             }
-            (None, []) if function.name == "random" => return Some(SQLITE_RANDOM.to_owned()),
+            (None, []) if function.name == "random" => return Some(RANDOM.to_owned()),
             (None, [_]) if function.operator == Some("-") && all(Type::is_number) => "-",
             (None, _) if all(is_text) => TEXT_FUNCTIONS
                 .iter()

@@ -12,7 +12,6 @@ pub(crate) mod original;
 mod rebuild;
 pub(crate) mod restore;
 mod retype;
-mod virtual_tables;
 
 use std::sync::Arc;
 
@@ -28,7 +27,7 @@ use pyql_types::id::{ColumnId, TableId};
 use pyql_types::name::quote;
 use rusqlite::Connection;
 
-use self::definitions::{Definitions, STORED};
+use self::definitions::Definitions;
 use self::rebuild::{OLD, TableEditor};
 use crate::connection::storage_error;
 use crate::fence::{copy_active_triggers, drop_trigger_copies};
@@ -114,9 +113,7 @@ pub(super) fn check(step: SchemaStep<'_>) -> Translation<()> {
         },
         SchemaChange::AddColumn { column, .. } => new.column(column).map(drop),
         SchemaChange::SetDefault { column, .. } => new.default(new.find(*column)?).map(drop),
-        SchemaChange::SetGenerated { column, .. } => {
-            new.generated(new.find(*column)?, STORED).map(drop)
-        }
+        SchemaChange::SetGenerated { column, .. } => new.generated(new.find(*column)?).map(drop),
         SchemaChange::Redeclare { column, .. } => new.declared(new.find(*column)?).map(drop),
         SchemaChange::AddIndex { index, .. } => new.index(index).map(drop),
         SchemaChange::AddForeignKey { key, .. } => new.foreign_key(key).map(drop),

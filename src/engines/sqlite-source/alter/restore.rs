@@ -8,6 +8,8 @@ use pyql_catalog::EngineKind;
 use pyql_catalog::consent::Finding;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::Result;
+use pyql_introspection::tokens::split;
+use pyql_introspection::translate::Dialect;
 use pyql_source::engine::Translation;
 use pyql_source::restore::{Restore, loss};
 use pyql_sqlite::existing::programs::{self, Trigger};
@@ -15,7 +17,6 @@ use pyql_types::name::quote;
 use rusqlite::Connection;
 
 use super::original::statements;
-use super::virtual_tables::{VirtualTable, words};
 use crate::connection::storage_error;
 use crate::fence::copy_active_triggers;
 use crate::probes::texts;
@@ -33,6 +34,22 @@ pub(crate) struct Plan {
     pub(crate) findings: Vec<Finding>,
 }
 
+/// A virtual table of the file.
+struct VirtualTable {
+    name: String,
+    /// The [`words`] of its definition.
+    words: Vec<String>,
+}
+
+/// The tokens of a statement in lower case, without their quotes.
+fn words(sql: &str) -> Vec<String> {
+    let tokens = split(sql, Dialect::Sqlite).into_iter();
+    tokens
+        .map(|token| token.trim_matches(['\'', '"', '`', '[', ']']))
+        .map(str::to_ascii_lowercase)
+        .collect()
+}
+
 fn table_named<'a>(schema: &'a Schema, name: &str) -> Option<&'a Table> {
     let mut tables = schema.tables.values().map(|table| &**table);
     tables.find(|table| table.name.eq_ignore_ascii_case(name))
@@ -45,6 +62,35 @@ fn is_lost_column(word: &str, old: &Table, new: &Table) -> bool {
         columns.any(|(_, column)| column.name.eq_ignore_ascii_case(word))
     };
     has(old) && !has(new)
+}
+
+impl VirtualTable {
+    fn read(connection: &Connection) -> rusqlite::Result<Vec<VirtualTable>> {
+        let sql = "SELECT name, sql FROM sqlite_schema WHERE type = 'table' AND sql LIKE 'CREATE VIRTUAL%'";
+        let mut query = connection.prepare(sql)?;
+        let rows = query.query_map([], |row| {
+            Ok(VirtualTable {
+                name: row.get(0)?,
+                words: words(&row.get::<_, String>(1)?),
+            })
+        })?;
+        rows.collect()
+    }
+
+    /// The table or view from which a full-text index reads its texts. Empty if it stores none at all.
+    fn content(&self) -> Option<&str> {
+        let mut triples = self.words.windows(3);
+        let option = triples.find(|own| own[0] == "content" && own[1] == "=")?;
+        Some(option[2].trim_matches([',', ')']))
+    }
+
+    /// Whether pyql has the module and the tokenizer of a full-text index.
+    fn can_search(&self, connection: &Connection) -> bool {
+        let name = quote(&self.name);
+        let search =
+            connection.prepare(&format!("SELECT rowid FROM {name} WHERE {name} MATCH 'a'"));
+        search.and_then(|mut search| search.exists([])).is_ok()
+    }
 }
 
 impl Plan {

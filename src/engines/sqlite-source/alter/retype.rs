@@ -20,7 +20,7 @@ use super::constraints::{check_with, index_with, used_columns};
 use super::definitions::{NOCASE, declared_type};
 use super::expression::is_text;
 use super::rebuild::{OLD, TableEditor};
-use super::{Refusal, Result, breaks, virtual_tables};
+use super::{Refusal, Result, breaks};
 use crate::spelling;
 use crate::values::{self, DIGITS, decode, literal, printed};
 
@@ -119,7 +119,7 @@ impl<'a> TableEditor<'a> {
         } else {
             self.edit_expressions(new, step)?
         };
-        let reader = self.indexing_table(old)?;
+        let reader = self.indexing_trigger(old)?;
         self.rebuild_with(|columns| self.copy_converted(columns, &conversion, reader.as_deref()))?;
         for index in indexes {
             self.run(&self.new.index(index)?)?;
@@ -199,17 +199,12 @@ impl<'a> TableEditor<'a> {
                 ClauseKind::Default,
                 self.new.default(last)?.as_deref(),
             );
-        } else if column.default.is_none()
-            && last.is_some_and(|last| last.default.is_none())
-            && self.sql.has_default(name)
-        {
-            let message = format!(
-                "column {name} has a default in the source that pyql has not imported, and so cannot convert: \
-                 drop that default first, and set it again afterwards"
-            );
-            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).into());
         }
-        self.edit_generated(column)?;
+        self.sql.set_clause(
+            name,
+            ClauseKind::Generated,
+            self.new.generated(column)?.as_deref(),
+        );
         for check in &table.checks {
             if check.expression.uses_column(column.id) && !is_generated(&check.name) {
                 self.remove(check.id)?;
@@ -225,20 +220,17 @@ impl<'a> TableEditor<'a> {
         Ok(indexes)
     }
 
-    /// Describes a virtual table that has the values of a column: from a trigger, or as the external
-    /// content of a full-text index.
-    fn indexing_table(&self, column: &Column) -> Result<Option<String>> {
+    /// The name of a trigger that copies a column to a virtual table.
+    fn indexing_trigger(&self, column: &Column) -> Result<Option<String>> {
         let is_rowid = self.old.primary_key() == Some(vec![column.id]) && self.is_key_rowid()?;
-        let is_read = |word: &str| is_rowid || word.eq_ignore_ascii_case(&column.name);
         let mut triggers = self.active_triggers()?.into_iter();
-        if let Some(trigger) = triggers.find(|trigger| trigger.body().any(is_read)) {
-            return Ok(Some(format!(
-                "the virtual table that trigger {} fills",
-                trigger.name
-            )));
-        }
-        let index = virtual_tables::index_over(self.connection, &self.old.name, &is_read)?;
-        Ok(index.map(|name| format!("full-text index {name}")))
+        let found = triggers.find(|trigger| {
+            is_rowid
+                || trigger
+                    .body()
+                    .any(|word| word.eq_ignore_ascii_case(&column.name))
+        });
+        Ok(found.map(|trigger| trigger.name))
     }
 
     fn converted(&self, stored: &rusqlite::Row<'_>, conversion: &Conversion) -> Result<Value> {
@@ -264,7 +256,7 @@ impl<'a> TableEditor<'a> {
         Ok(true)
     }
 
-    /// Copies the rows for a rebuild. Fails if a text changes that the virtual table `reader` has.
+    /// Copies the rows for a rebuild. Fails if a text changes that the trigger `reader` has indexed.
     fn copy_converted(
         &self,
         columns: &[String],
@@ -306,8 +298,9 @@ impl<'a> TableEditor<'a> {
                 let after = stored.get_ref(0)?;
                 Ok(match reader {
                     _ if !conversion.is_read_as(after, &value) => Err(self.cannot_hold(target)),
-                    Some(object) if printed(after) != printed(before) => {
-                        Err(breaks(object, "it would keep the old values"))
+                    Some(trigger) if printed(after) != printed(before) => {
+                        let object = format!("the virtual table that trigger {trigger} fills");
+                        Err(breaks(&object, "it would keep the old values"))
                     }
                     _ => Ok(()),
                 })

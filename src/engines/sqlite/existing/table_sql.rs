@@ -204,23 +204,6 @@ impl TableSql {
         written(self.parenthesized(clause))
     }
 
-    /// Whether a column is generated, and not STORED.
-    pub fn is_virtual(&self, column: &str) -> bool {
-        let clause = self.clause_of(column, ClauseKind::Generated);
-        clause.is_some_and(|clause| {
-            !self
-                .body(clause)
-                .last()
-                .is_some_and(|last| last.is("STORED"))
-        })
-    }
-
-    /// Whether a column has another default than NULL.
-    pub fn has_default(&self, column: &str) -> bool {
-        let clause = self.clause_of(column, ClauseKind::Default);
-        clause.is_some_and(|clause| !matches!(self.body(clause), [_, value] if value.is("NULL")))
-    }
-
     /// The name that follows a keyword in a clause, such as `REFERENCES` or `COLLATE`.
     pub fn name_after(&self, clause: &Clause, keyword: &str) -> Option<&str> {
         let mut pairs = self.body(clause).windows(2);

@@ -70,10 +70,7 @@ fn report_names_untranslated_definitions() {
             "CREATE TABLE t (a INT UNIQUE ON CONFLICT REPLACE)",
             "ON CONFLICT REPLACE",
         ),
-        (
-            "CREATE TABLE t (a TEXT CHECK (a GLOB '[bc]*'))",
-            "GLOB '[bc]*'",
-        ),
+        ("CREATE TABLE t (a TEXT CHECK (a GLOB 'b*'))", "GLOB 'b*'"),
         ("CREATE TABLE t (a INT REFERENCES missing (b))", "missing"),
     ];
     for (sql, expected) in cases {

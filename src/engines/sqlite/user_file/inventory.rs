@@ -3,13 +3,12 @@
 use std::collections::HashMap;
 
 use pyql_catalog::EngineKind;
-use pyql_catalog::permit::Permit;
 use pyql_engine::ownership::{Inventory, Mark, ObjectName, ReplicaKind};
 use rusqlite::Connection;
 
 pub(super) const MIRROR: ReplicaKind = ReplicaKind::Mirror(EngineKind::Sqlite);
 
-/// The [`PERMIT_RECORD`](pyql_engine::ownership::PERMIT_RECORD) of a mirror.
+/// The table that exists if the file has joined with the option `replace`.
 pub(super) const MAY_REPLACE: &str = "_pyql_may_replace";
 
 /// All tables, views and indexes, and whether their tables have a write fence.
@@ -45,6 +44,6 @@ pub fn inventory_behind(
     });
     Ok(Inventory {
         marks: marks.collect(),
-        permit: Permit::from_record(objects.contains_key(MAY_REPLACE)),
+        may_replace: objects.contains_key(MAY_REPLACE),
     })
 }

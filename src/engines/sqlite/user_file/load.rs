@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use pyql_engine::StorageError;
-use pyql_engine::ownership::{Displaced, ObjectName, Title};
+use pyql_engine::ownership::ObjectName;
 use pyql_executor::collations;
 use pyql_types::id::{ClusterId, Index};
 use pyql_types::name::quote;
@@ -96,7 +96,7 @@ fn clear(connection: &Connection) -> Result<(), StorageError> {
     drop_tables(connection, &old)?;
     in_the_way
         .iter()
-        .try_for_each(|object| make_room(connection, object))
+        .try_for_each(|object| make_room(connection, &object.name))
 }
 
 /// Drops the replica's tables. Those to which tables of other programs refer are
@@ -111,10 +111,7 @@ fn drop_tables(connection: &Connection, own: &[ObjectName]) -> Result<(), Storag
     let referred = referred_to(connection, &is_own)?;
     for name in names(connection, &["table"])? {
         if referred.contains(&name.to_ascii_lowercase()) {
-            make_room(
-                connection,
-                &Displaced::new(ObjectName::flat(&name), Title::Own),
-            )?;
+            make_room(connection, &name)?;
         } else if is_own(&name) || name.starts_with(OWN) && !stays(&name) {
             connection.execute_batch(&format!("DROP TABLE {}", quote(&name)))?;
         }

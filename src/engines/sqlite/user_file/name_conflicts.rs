@@ -3,7 +3,7 @@
 use pyql_catalog::schema::Schema;
 use pyql_engine::StorageError;
 use pyql_engine::apply::SchemaWork;
-use pyql_engine::ownership::{Displaced, Footprint};
+use pyql_engine::ownership::Footprint;
 use pyql_types::name::quote;
 use rusqlite::{Connection, OptionalExtension};
 
@@ -20,17 +20,18 @@ pub(crate) fn make_room_for(
 ) -> Result<(), StorageError> {
     let steps = work.steps();
     let footprint = Footprint::of(MIRROR, schema, steps.iter().flat_map(|step| step.changes))?;
-    for object in inventory(connection, &footprint.names())?.check_changes(&footprint)? {
-        make_room(connection, &object)?;
+    for name in inventory(connection, &footprint.names())?.check_changes(&footprint)? {
+        make_room(connection, &name.name)?;
     }
     Ok(())
 }
 
-/// Renames an object, if it still exists. References to a renamed table follow it.
-pub(super) fn make_room(connection: &Connection, object: &Displaced) -> Result<(), StorageError> {
+/// Renames the object with this name, if there is one. It must not be one of the replica's.
+/// References to a renamed table follow it.
+pub(super) fn make_room(connection: &Connection, name: &str) -> Result<(), StorageError> {
     let sql = "SELECT name, type, sql FROM sqlite_schema \
                WHERE name = ?1 COLLATE NOCASE AND type <> 'trigger'";
-    let found = connection.query_row(sql, [&object.name().name], |row| {
+    let found = connection.query_row(sql, [name], |row| {
         let found: (String, String, String) = (row.get(0)?, row.get(1)?, row.get(2)?);
         Ok(found)
     });

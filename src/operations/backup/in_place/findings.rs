@@ -10,7 +10,6 @@ use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::stored_sql::StoredSql;
 use pyql_catalog::{Catalog, EngineKind};
 use pyql_expression::function::string::quote_literal;
-use pyql_types::id::TableId;
 use pyql_types::name::joined;
 
 use super::is_empty;
@@ -116,29 +115,6 @@ pub(super) fn inexact_storage(matching: &Matching, table: &Table) -> Vec<(Gain, 
     found
 }
 
-/// The materialized views that a PostgreSQL source would compute anew, since nothing else can give
-/// them rows. Each has its finding, with the gain from which that applies.
-pub(super) fn recomputed_views(matching: &Matching) -> Vec<(TableId, Vec<(Gain, Finding)>)> {
-    let wanted = &matching.wanted;
-    let views = wanted.views.values();
-    let stored = views.filter(|view| {
-        matching.has_postgres_source() && view.is_materialized() && view.is_populated()
-    });
-    let findings = stored.filter_map(|view| {
-        let name = wanted.table(view.id)?.flat_name();
-        let text = format!(
-            "the source computes materialized view {name} anew from the restored tables, while pyql shows the rows of the backup until you refresh it"
-        );
-        let least = if matching.keeps(view.id) {
-            Gain::Deletions
-        } else {
-            Gain::Nothing
-        };
-        Some((view.id, vec![(least, Finding::new("refresh", &name, text))]))
-    });
-    findings.collect()
-}
-
 /// The kinds and the names of the objects that a user has created.
 fn named_objects(schema: &Schema) -> BTreeSet<(&'static str, String)> {
     let mut all = BTreeSet::new();
@@ -178,11 +154,8 @@ fn named_objects(schema: &Schema) -> BTreeSet<(&'static str, String)> {
     all
 }
 
-/// Names what comes back in pyql, but not in the external replicas.
+/// Names what comes back in pyql, but not in the source.
 pub(super) fn notes(matching: &Matching, catalog: &Catalog) -> Vec<String> {
-    if matching.old.source.is_none() {
-        return recreated_in_mirrors(matching);
-    }
     if matching.engine == EngineKind::Postgres {
         return unmapped_roles(matching, catalog);
     }
@@ -195,19 +168,6 @@ pub(super) fn notes(matching: &Matching, catalog: &Catalog) -> Vec<String> {
         )
     };
     views.map(|view| note(view)).collect()
-}
-
-fn recreated_in_mirrors(matching: &Matching) -> Vec<String> {
-    let tables = matching.wanted.tables.values();
-    let recreated = tables
-        .filter(|new| !matching.keeps(new.id) && table_like(&matching.present, new).is_some());
-    let note = |table: &Table| {
-        format!(
-            "table {} is new in the mirrors, because its definition has changed. Check the grants, indexes and views that you had added there",
-            table.flat_name()
-        )
-    };
-    recreated.map(|table| note(table)).collect()
 }
 
 fn unmapped_roles(matching: &Matching, catalog: &Catalog) -> Vec<String> {

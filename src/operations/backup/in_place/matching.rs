@@ -30,7 +30,6 @@ pub(super) struct Matching {
     /// The namespaces, types, routines and named objects of `present` that are dropped. `wanted` may
     /// have another object with the same id.
     pub(super) dropped: BTreeSet<u32>,
-    /// The engine of the source, or PostgreSQL without a source.
     pub(super) engine: EngineKind,
 }
 
@@ -62,10 +61,6 @@ impl Matching {
                 return Ok(matching);
             }
         }
-    }
-
-    pub(super) fn has_postgres_source(&self) -> bool {
-        self.old.source.is_some() && self.engine == EngineKind::Postgres
     }
 
     /// Whether a table or view stays.

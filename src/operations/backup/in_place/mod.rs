@@ -1,11 +1,9 @@
-//! Restores a data cluster that has external replicas, and with it the source and all mirrors.
+//! Restores a data cluster that has a source, and with it the source and all mirrors.
 //!
-//! Their tables are in the user's own databases, and have more than pyql knows. So what is unchanged stays
+//! The source's tables are the user's own, and have more than pyql knows. So what is unchanged stays
 //! (`matching`), and only the objects (`steps`) and the rows (`rows`) that differ are written. That is
 //! one ordinary transaction: the source decides it first, it takes effect completely or not at all,
 //! and the archive goes on across it.
-//!
-//! Like a repair, it compares, lists what would be lost (`findings`), gets a permit, and applies.
 
 mod findings;
 mod matching;
@@ -18,10 +16,9 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::EngineKind;
-use pyql_catalog::change::{Remark, SchemaChange};
+use pyql_catalog::change::SchemaChange;
 use pyql_catalog::consent::{Consent, Finding, flags_for};
-use pyql_catalog::permit::Permit;
-use pyql_catalog::schema::{CommentTarget, Schema, Table};
+use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::server_objects::ServerObjects;
 use pyql_catalog::source::Source;
 use pyql_engine::source::message::{SourceAnswer, SourceError, SourceRequest};
@@ -29,7 +26,7 @@ use pyql_replication::cluster::DataCluster;
 use pyql_replication::originals;
 use pyql_replication::replica::ReplicaHandle;
 use pyql_sqlite::violations::Violation;
-use pyql_types::id::{ObjectId, TableId};
+use pyql_types::id::TableId;
 
 use self::matching::Matching;
 use self::rows::{Comparison, Gain};
@@ -44,7 +41,7 @@ use super::violations;
 /// What to do about a restore that the source cannot follow.
 const COPY_HINT: &str = "Restore under another name, and copy what you need from there.";
 
-/// A restore into a data cluster with external replicas.
+/// A restore into a data cluster with a source.
 pub(super) struct Request<'a> {
     pub(super) job: &'a Job,
     pub(super) restore: (&'a Restore, &'a RestoreTarget),
@@ -72,11 +69,8 @@ impl Request<'_> {
         let job = self.job;
         let transaction = RestoreTransaction::begin(job, &cluster).await?;
         let old = transaction.old.clone();
-        let source = serving_source(&cluster, &old)?;
-        // Mirrors follow all changes, as a PostgreSQL source does.
-        let engine = source
-            .as_ref()
-            .map_or(EngineKind::Postgres, |(_, handle)| handle.endpoint.engine());
+        let (source, handle) = serving_source(&cluster, &old)?;
+        let engine = handle.endpoint.engine();
         job.begin("comparing", "");
         let mut notes = self.relax(&cluster, &old, &mut wanted)?;
         notes.extend(keep_extension_versions(&old, &mut wanted));
@@ -91,15 +85,11 @@ impl Request<'_> {
             Ok((matching, steps))
         });
         let (matching, mut steps) = planned.await?;
-        let mut found = match &source {
-            Some((source, handle)) => {
-                Box::pin(prepare(&cluster, &matching, &mut steps, (source, handle))).await?
-            }
-            None => prepare_mirrors(&cluster, &old, &mut steps).await?,
-        };
+        let mut found =
+            Box::pin(prepare(&cluster, &matching, &mut steps, (&source, &handle))).await?;
         let growth = growth(job, &cluster, self.staged).await?;
         notes.extend(findings::notes(&matching, &job.services.catalog()));
-        let inexact = inexact_tables(&cluster, &matching);
+        let inexact = inexact_storage(&cluster, &matching);
         let Some(approval) = self.approval else {
             if !inexact.is_empty() {
                 let comparison = Comparison::open(self, &cluster, &matching).await?;
@@ -108,16 +98,14 @@ impl Request<'_> {
             job.update(|progress| progress.findings = found);
             return Ok(notes);
         };
-        permit(&cluster, &old, approval, found.clone())?;
+        require(approval, found)?;
 
         // Only now is it certain which rows the restore overwrites.
-        job.stop_writes().await?;
         transaction.lock_tables().await?;
         let now = cluster.log.node.clock.now();
-        found.extend(unsaved_writes(job, &cluster, approval)?);
+        require(approval, unsaved_writes(&cluster, approval)?)?;
         let comparison = Comparison::open(self, &cluster, &matching).await?;
-        found.extend(applying(&comparison, inexact).await?);
-        let permit = permit(&cluster, &old, approval, found)?;
+        require(approval, applying(&comparison, inexact).await?)?;
         let mut chunks = transaction.begin_chunks();
         let changed = Box::pin(comparison.log(&mut chunks)).await;
         let filled = changed.as_ref().map(drop).map_err(Error::clone);
@@ -132,11 +120,11 @@ impl Request<'_> {
             growth,
             sequence_values: sequence_values(&self.staged.definitions, &matching.ids),
         };
-        transaction.commit(content, permit.as_ref()).await?;
+        transaction.commit(content).await?;
         job.update(|progress| progress.replaced_at = Some(now));
         tracing::info!(
             database = cluster.log.database(),
-            "restored in place, with the external replicas"
+            "restored in place, with the source"
         );
         originals::save(&cluster, originals::BRIEF_WAIT).await;
         notes.extend(lagging_notes(&*cluster.definition()?));
@@ -150,9 +138,6 @@ impl Request<'_> {
         old: &Schema,
         wanted: &mut Schema,
     ) -> Result<Vec<String>> {
-        if old.source.is_none() {
-            return Ok(violations::relax(wanted, &self.staged.violations));
-        }
         let definition = cluster.definition()?;
         let mut replicas = definition.replicas.values();
         // These have no side tables, and compute the keys of an index in their own way.
@@ -209,40 +194,22 @@ fn keep_extension_versions(old: &Schema, wanted: &mut Schema) -> Vec<String> {
     notes
 }
 
-/// Returns the permit to overwrite the source, if there is a source. Fails unless the owner has accepted
-/// the findings. A restore is one entry of the log, so its permit needs no entry of its own.
-fn permit(
-    cluster: &DataCluster,
-    old: &Schema,
-    approval: &Approval,
-    findings: Vec<Finding>,
-) -> Result<Option<Permit>> {
-    let Some(source) = &old.source else {
-        return Ok(None);
+/// Fails unless the owner has accepted the findings.
+fn require(approval: &Approval, findings: Vec<Finding>) -> Result<()> {
+    let missing = Consent::new(approval.accepted.clone()).missing(findings);
+    let Some(first) = missing.first() else {
+        return Ok(());
     };
-    let definition = cluster.definition()?;
-    let mut replicas = definition.replicas.values();
-    let replica = replicas.find(|replica| replica.endpoint == source.database);
-    let replica = replica.ok_or_else(changed_meanwhile)?;
-    let tables = old.tables.keys().copied().collect();
-    let consent = Consent::new(approval.accepted.clone());
-    let permit = Permit::for_restore(replica, tables, &consent, findings);
-    permit.map(Some).map_err(|missing| unaccepted(&missing))
-}
-
-fn unaccepted(missing: &[Finding]) -> Error {
     let message = "the restore needs your consent, and nothing was changed";
-    let hint = format!("To accept what it changes, add: {}", flags_for(missing));
-    let first = missing.first().map(|finding| finding.text.clone());
+    let hint = format!("To accept what it changes, add: {}", flags_for(&missing));
     let error = Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
-    error.detail(first.unwrap_or_default()).hint(hint)
+    Err(error.detail(first.text.clone()).hint(hint))
 }
 
 /// The finding for writes that the backup of the present state has missed.
-fn unsaved_writes(job: &Job, cluster: &DataCluster, approval: &Approval) -> Result<Vec<Finding>> {
+fn unsaved_writes(cluster: &DataCluster, approval: &Approval) -> Result<Vec<Finding>> {
     let last_write = cluster.definition()?.last_write;
-    let is_complete = |saved| last_write <= saved || job.has_stopped_writes_after(saved);
-    if approval.saved.is_none_or(is_complete) {
+    if approval.saved.is_none_or(|saved| last_write <= saved) {
         return Ok(Vec::new());
     }
     let text = "clients have written since the backup of the present state, so no backup has these writes. \
@@ -250,10 +217,10 @@ fn unsaved_writes(job: &Job, cluster: &DataCluster, approval: &Approval) -> Resu
     Ok(vec![Finding::new("unsaved-writes", "", text.to_owned())])
 }
 
-/// For each table, what a source could not get back exactly if the restore writes that much.
+/// For each table, what a SQLite source could not get back exactly if the restore writes that much.
 type Inexact = BTreeMap<TableId, Vec<(Gain, Finding)>>;
 
-fn inexact_tables(cluster: &DataCluster, matching: &Matching) -> Inexact {
+fn inexact_storage(cluster: &DataCluster, matching: &Matching) -> Inexact {
     let Matching { old, wanted, .. } = matching;
     let is_in_file = |table: &Table| {
         let engine = if old.is_shared() {
@@ -269,7 +236,6 @@ fn inexact_tables(cluster: &DataCluster, matching: &Matching) -> Inexact {
     tables
         .map(|table| (table.id, findings::inexact_storage(matching, table)))
         .filter(|(_, found)| !found.is_empty())
-        .chain(findings::recomputed_views(matching))
         .collect()
 }
 
@@ -277,13 +243,7 @@ fn inexact_tables(cluster: &DataCluster, matching: &Matching) -> Inexact {
 async fn applying(comparison: &Comparison<'_>, inexact: Inexact) -> Result<Vec<Finding>> {
     let mut found = Vec::new();
     for (table, possible) in inexact {
-        let mut gain = comparison.gain(table).await?;
-        if gain == Gain::Nothing
-            && possible.iter().any(|(least, _)| *least == Gain::Deletions)
-            && comparison.deletes(table).await?
-        {
-            gain = Gain::Deletions;
-        }
+        let gain = comparison.gain(table).await?;
         found.extend(
             possible
                 .into_iter()
@@ -344,25 +304,6 @@ async fn prepare(
     Ok(found)
 }
 
-/// Like [`prepare`], without a source. Mirrors have only pyql's rows, so nothing needs consent.
-async fn prepare_mirrors(
-    cluster: &DataCluster,
-    old: &Arc<Schema>,
-    steps: &mut [Vec<SchemaChange>; 2],
-) -> Result<Vec<Finding>> {
-    let changes = steps.concat();
-    let names = cluster.replicas.names();
-    names.check_names(old, &[], &changes).await?;
-    if changes.is_empty() {
-        // The entry needs a change, and a remark on no object has no effect.
-        steps[0].push(SchemaChange::Comment {
-            on: CommentTarget::Relation(ObjectId(0)),
-            remark: Remark::Text(None),
-        });
-    }
-    Ok(Vec::new())
-}
-
 fn has_postgres_replica(cluster: &DataCluster) -> Result<bool> {
     let definition = cluster.definition()?;
     let mut replicas = definition.replicas.values();
@@ -377,10 +318,8 @@ fn is_in_sync(cluster: &DataCluster, source: &ReplicaHandle) -> bool {
 fn serving_source(
     cluster: &DataCluster,
     schema: &Schema,
-) -> Result<Option<(Arc<Source>, Arc<ReplicaHandle>)>> {
-    let Some(source) = schema.source.clone() else {
-        return Ok(None);
-    };
+) -> Result<(Arc<Source>, Arc<ReplicaHandle>)> {
+    let source = schema.source.clone().ok_or_else(changed_meanwhile)?;
     if schema.is_closed() || schema.arriving_source().is_some() {
         let message = format!(
             "cannot restore in place while the pyql database is {} with its source",
@@ -395,7 +334,7 @@ fn serving_source(
     }
     let handle = cluster.replicas.source_in(source.database);
     let handle = handle.ok_or_else(|| Error::unavailable("the source is not served yet"))?;
-    Ok(Some((source, handle)))
+    Ok((source, handle))
 }
 
 /// Fails unless the source can be asked to change its definitions.

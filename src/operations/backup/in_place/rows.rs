@@ -41,12 +41,10 @@ pub(super) struct Comparison<'a> {
     tables: Vec<(TableId, Option<Side>, Side)>,
 }
 
-/// The most that a restore writes to a table.
+/// What a restore writes to a table, apart from deletions.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Gain {
     Nothing,
-    /// Rows are only deleted.
-    Deletions,
     /// Rows that the table still has get other values.
     Values,
     /// Rows come back.
@@ -88,7 +86,7 @@ impl<'a> Comparison<'a> {
         })
     }
 
-    /// Reads a table until it is known what the table gains. It does not notice deletions.
+    /// Reads a table until it is known what the table gains.
     pub(super) async fn gain(&self, table: TableId) -> Result<Gain> {
         let mut gain = Gain::Nothing;
         let Some((_, old, new)) = self.tables.iter().find(|own| own.0 == table) else {
@@ -101,20 +99,6 @@ impl<'a> Comparison<'a> {
             gain = rows.iter().map(|own| own.1).fold(gain, Gain::max);
         }
         Ok(gain)
-    }
-
-    /// Whether a table has a row that the backup lacks.
-    pub(super) async fn deletes(&self, table: TableId) -> Result<bool> {
-        let Some((_, Some(old), new)) = self.tables.iter().find(|sides| sides.0 == table) else {
-            return Ok(false);
-        };
-        let mut after = None;
-        while let Some((rows, _)) = page(self.job, old, Some(new), &mut after).await? {
-            if !rows.is_empty() {
-                return Ok(true);
-            }
-        }
-        Ok(false)
     }
 
     /// Writes the changes, and returns the tables that have any. No other transaction may have written

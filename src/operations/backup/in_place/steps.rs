@@ -13,7 +13,7 @@ use pyql_catalog::EngineKind;
 use pyql_catalog::change::{Remark, SchemaChange};
 use pyql_catalog::named::{NamedObject, ObjectChange};
 use pyql_catalog::object_privileges::{ObjectPrivileges, PrivilegeChange};
-use pyql_catalog::schema::{CommentTarget, Namespace, Schema, Sequence, Table};
+use pyql_catalog::schema::{CommentTarget, Namespace, Schema, Table};
 use pyql_types::id::{ObjectId, TableId};
 
 use super::matching::{Matching, parts};
@@ -64,7 +64,9 @@ pub(super) fn plan(matching: &Matching) -> Result<[Changes; 2]> {
 pub(super) fn refreshes(matching: &Matching, changed: &BTreeSet<TableId>) -> Changes {
     let wanted = &matching.wanted;
     let views = wanted.views.values().filter(|view| {
-        matching.has_postgres_source() && view.is_materialized() && changed.contains(&view.id)
+        matching.engine == EngineKind::Postgres
+            && view.is_materialized()
+            && changed.contains(&view.id)
     });
     // A view is younger than those that it uses, unless it was replaced.
     views
@@ -295,9 +297,13 @@ impl Matching {
             changes.extend(routine.map(|new| SchemaChange::PutRoutine(Box::new(owned(new)))));
             let operator = wanted.objects.get(&id).map(|new| Box::new(owned(new)));
             changes.extend(operator.map(|new| SchemaChange::Objects(ObjectChange::Put(new))));
-            if let Some(new) = wanted.sequences.get(&id) {
-                changes.extend(self.put_sequence(owned(new)));
-            }
+            changes.extend(wanted.sequences.get(&id).map(|new| {
+                if present.sequences.contains_key(&id) {
+                    SchemaChange::AlterSequence(owned(new))
+                } else {
+                    SchemaChange::CreateSequence(owned(new))
+                }
+            }));
             let table = TableId(oid);
             if let Some(new) = wanted.table(table) {
                 let mut new = owned(new);
@@ -317,24 +323,6 @@ impl Matching {
             changes.extend(view.map(|new| SchemaChange::PutView(Box::new(owned(new)))));
         }
         Ok(changes)
-    }
-
-    /// Creates or alters a sequence. Only a new table takes its sequences by itself.
-    fn put_sequence(&self, new: Sequence) -> Changes {
-        if self.present.sequences.contains_key(&new.id) {
-            vec![SchemaChange::AlterSequence(new)]
-        } else if new.owner.is_some_and(|(table, _)| self.keeps(table)) {
-            let unowned = Sequence {
-                owner: None,
-                ..new.clone()
-            };
-            vec![
-                SchemaChange::CreateSequence(unowned),
-                SchemaChange::AlterSequence(new),
-            ]
-        } else {
-            vec![SchemaChange::CreateSequence(new)]
-        }
     }
 
     /// Adds triggers and statistics objects.

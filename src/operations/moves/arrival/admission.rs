@@ -193,7 +193,7 @@ impl Migration {
 
     async fn remove_mirror(&self, mirror: &Replica) -> Result<()> {
         let cluster = &self.site.cluster;
-        self.manager.joins.remove_fenced(mirror.id).await?;
+        self.manager.joins.remove_keeping_tables(mirror.id).await?;
         let removed = cluster.runtime.timeout(REMOVAL_MAX, async {
             while cluster.replicas.handle(mirror.id).is_some() {
                 cluster.runtime.sleep(REMOVAL_POLL).await;

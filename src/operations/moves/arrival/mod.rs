@@ -19,6 +19,7 @@ use pyql_engine::source::message::{SnapshotRequest, SourceError, SwitchStep};
 use pyql_introspection::definitions::{Definitions, Object, Report};
 
 pub(crate) use self::definitions::keep_order;
+use crate::attachment::RELEASE_MAX;
 use crate::cutover::check_report;
 use crate::define::{self, row_tables};
 use crate::failure::{Failure, Result};
@@ -50,10 +51,8 @@ impl Migration {
         let state = self.replica_state(&source)?;
         if state != Some(ReplicaState::InSync) {
             let status = self.handle()?.status();
-            if state == Some(ReplicaState::Quarantined)
-                || status.repairs.failed_copies() >= COPIES_MAX
-            {
-                let reason = status.repairs.private_reason().unwrap_or_default();
+            if state == Some(ReplicaState::Quarantined) || status.failed_copies >= COPIES_MAX {
+                let reason = status.private_reason.unwrap_or_default();
                 return Err(Failure::refused(format!(
                     "the database does not get in sync: {reason}"
                 )));
@@ -287,8 +286,14 @@ impl Migration {
     pub(crate) async fn give_up_arrival(&mut self) -> Result<()> {
         let source = self.site.source()?;
         self.show_activity(None);
-        if source.is_joining() {
-            return self.undo_join().await;
+        if source
+            .share
+            .arrival
+            .as_ref()
+            .is_some_and(|arrival| arrival.is_joining)
+        {
+            self.give_back(source.database, RELEASE_MAX).await?;
+            return self.forget_source().await;
         }
         self.undo_arrival(false).await.map(drop)
     }

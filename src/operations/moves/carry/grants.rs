@@ -115,7 +115,7 @@ fn unprotected_tables(definitions: &Definitions, work: &ImportTransaction) -> Ve
 }
 
 /// The oid of an object; `None` if it was not imported, which the report says already.
-pub(crate) fn find(work: &ImportTransaction, target: &Target) -> Option<u32> {
+pub(super) fn find(work: &ImportTransaction, target: &Target) -> Option<u32> {
     let schema = work.schema();
     let oid = match target {
         Target::Future(..) => return None,

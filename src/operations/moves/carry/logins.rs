@@ -24,9 +24,6 @@ use crate::work::MoveContext;
 /// The timeout for the source's answer, during which orders wait.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 
-/// That timeout for a source that is out of sync, and may be down.
-const OUT_OF_SYNC_ANSWER_MAX: Duration = Duration::from_secs(1);
-
 /// What a superuser of the server keeps, beside the privileges of the database's owner.
 const OF_SUPERUSER: [&str; 3] = ["pg_monitor", "pg_read_all_data", "pg_write_all_data"];
 
@@ -104,58 +101,6 @@ pub(crate) async fn follow_logins(
         Some(reason) => Err(Failure::refused(reason)),
         None => Ok(()),
     }
-}
-
-/// Ends the logins that a source which is out of sync has ended. Nothing else is followed, since its
-/// server may have gone back in time.
-pub(crate) async fn follow_revoked_logins(
-    site: &MoveContext,
-    agent: &Agent,
-    source: &Source,
-) -> Result<()> {
-    let carried = &source.carried;
-    let runtime = &site.cluster.runtime;
-    let asked = runtime
-        .timeout(OUT_OF_SYNC_ANSWER_MAX, agent.logins())
-        .await;
-    let Ok(Ok(Some(logins))) = asked else {
-        return Ok(());
-    };
-    let importer = Importer::new(site, carried.admin)?;
-    let catalog = importer.catalog();
-    for (id, name) in &carried.role_names {
-        let roles = &logins.access.roles;
-        let stays = roles
-            .iter()
-            .any(|role| role.name == *name && role.can_login);
-        let can_login = catalog
-            .users
-            .get(id)
-            .is_some_and(|user| !user.options.no_login);
-        if stays
-            || !can_login
-            || !carried.passwords.contains_key(id)
-            || !carried.roles.contains_key(id)
-        {
-            continue;
-        }
-        importer.check_managed(*id, carried)?;
-        // No version is 0, so the role is carried again once the source is in sync.
-        site.update(|source| source.carried.roles.extend([(*id, 0)]))
-            .await?;
-        let command = CatalogCommand::AlterUser {
-            id: *id,
-            without_password: false,
-            verifier: None,
-            kind: None,
-            attributes: Attributes {
-                login: Some(false),
-                ..Attributes::default()
-            },
-        };
-        importer.admin.change(command).await?;
-    }
-    Ok(())
 }
 
 /// Leaves out the roles that an admin has mapped, and makes an ordinary role of each superuser that can

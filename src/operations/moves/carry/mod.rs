@@ -4,7 +4,6 @@
 //! [`Carried`]. All steps can be repeated, because changes of the
 //! cluster's catalog do not commit together with the import.
 
-mod changes;
 mod grants;
 mod large_objects;
 mod logins;
@@ -32,12 +31,8 @@ use crate::define;
 use crate::failure::{Failure, Result};
 use crate::work::{ImportTransaction, MoveContext};
 
-pub(crate) use self::changes::{
-    FollowedRoles, follow_access, follow_roles, give_privileges, refresh_views,
-};
-pub(crate) use self::grants::find;
 pub(crate) use self::large_objects::stage_large_objects;
-pub(crate) use self::logins::{follow_logins, follow_revoked_logins};
+pub(crate) use self::logins::follow_logins;
 pub use self::roles::role_id;
 use self::views::recompute_views;
 

@@ -13,7 +13,7 @@ use pyql_base::runtime::Instant;
 use pyql_catalog::consent::Consent;
 use pyql_catalog::source::{CutoverOptions, Phase, Source};
 use pyql_catalog::{ReplicaState, SequenceValue};
-use pyql_engine::source::message::{Counter, DirectChanges, SourceError};
+use pyql_engine::source::message::{Counter, SourceError};
 use pyql_manager::source::{Order, Reply};
 use pyql_manager::{GroupHandle, GroupServices};
 use pyql_replication::{originals, source_definitions};
@@ -23,7 +23,6 @@ use tokio::sync::mpsc;
 use crate::define::row_tables;
 use crate::failure::{Failure, Result};
 use crate::import::is_fenced;
-use crate::leaving::{Scope, remove_mirrors};
 use crate::migration::Migration;
 use crate::native::has_only_postgres;
 use crate::work::{ImportTransaction, MoveContext, Statements};
@@ -45,8 +44,7 @@ const ANSWERED_FAILURES_MAX: u32 = 3;
 /// The number of times that an order is begun again because definitions have changed.
 const REPEATS_MAX: u32 = 8;
 
-/// The interval at which a source that is a replica gets the positions of sequences, and is asked for
-/// its direct changes.
+/// The interval at which a source that is a replica gets the positions of sequences.
 const COUNTERS_PAUSE: Duration = Duration::from_secs(2);
 
 /// The interval at which unchanged replicas that did not qualify for native mode are examined again.
@@ -60,9 +58,7 @@ pub(crate) fn start(services: &GroupServices) {
     let (Ok(manager), Ok(site)) = (services.manager(), MoveContext::of(services)) else {
         return;
     };
-    if let Some([orders, removals]) = manager.source.take_orders() {
-        let remover = remove_mirrors(Migration::new(site.clone(), manager.clone()), removals);
-        services.group.spawn("remove mirrors", Box::pin(remover));
+    if let Some(orders) = manager.source.take_orders() {
         let driver = Driver {
             migration: Migration::new(site, manager.clone()),
             group: services.group.clone(),
@@ -97,8 +93,7 @@ struct Driver {
     /// Shared with a verification that runs.
     verifying: Arc<()>,
     told_counters: BTreeMap<uuid::Uuid, Vec<(Counter, SequenceValue)>>,
-    /// The direct changes of each source that were last attempted.
-    drift: BTreeMap<uuid::Uuid, Option<DirectChanges>>,
+    drift: BTreeMap<uuid::Uuid, sources::Drift>,
     /// How the last attempt to accept direct changes of the source has ended; `None` before the first.
     acceptance: Option<Result<()>>,
     /// Whether the only replica has failed at the last look.
@@ -205,8 +200,7 @@ impl Driver {
         let state = migration.replica_state(source)?;
         match (source.phase, state, source.automatic) {
             (Phase::HandedOver, None, _) => return Ok(None),
-            // The release has failed before it was decided.
-            (Phase::HandedOver, ..) => migration.set_source(None).await?,
+            (Phase::HandedOver, ..) => migration.end_release().await?,
             (_, None, _) => migration.forget_source().await?,
             (Phase::Serving, ..) => {
                 self.answer_awaiting(&Ok(()));
@@ -266,12 +260,10 @@ impl Driver {
 
     async fn serve(&mut self, source: &Source) -> Result<()> {
         self.migration.settle().await?;
-        // A new role must lose the grants of its namesake before it can log in.
-        let changed = self.follow_drift(source).await;
         self.follow_logins().await;
         self.save_originals().await?;
         source_definitions::save(&self.migration.site.cluster).await;
-        self.tend(source).await?;
+        let changed = self.tend(source).await?;
         let refusal = self.acceptance.clone().and_then(Result::err);
         self.show_error(refusal.or(changed).or(self.logins_failure.clone()).as_ref());
         Ok(())
@@ -499,13 +491,12 @@ impl Driver {
                 Ok(true) => return self.awaiting.push(reply),
                 attached => attached.map(|_| Vec::new()),
             },
-            Order::UndoJoin(database) => self.undo_join(database).await,
-            Order::RemoveSource(database, consent) => self.remove_source(database, &consent).await,
-            Order::RemoveMirror(id, consent) => self.leave(Scope::Mirror(id), consent).await,
-            Order::HandOver(id, consent) => self.leave(Scope::HandOver(id), consent).await,
-            Order::ReleaseAll(options, consent) => self.leave(Scope::All(options), consent).await,
-            Order::Drop => self.leave(Scope::Drop, Consent::default()).await,
+            Order::Detach(database) => self.remove_source(database).await,
             Order::Reopen => Box::pin(self.migration.reopen()).await,
+            Order::Release { database, consent } => {
+                Box::pin(self.migration.release_to(database, &consent)).await
+            }
+            Order::ReleaseAll(options) => Box::pin(self.migration.release_all(&options)).await,
             Order::Cutback { discards } => {
                 self.show_error(None);
                 self.migration.cut_back(discards).await
@@ -523,9 +514,6 @@ impl Driver {
                     .and(Ok(Vec::new()))
             }
             Order::Reimport(tables) if self.is_serving() => self.reimport_in_place(&tables).await,
-            Order::Reimport(tables) if self.answers_on_standby(&tables) => Ok(vec![
-                "the next cutover imports these tables without the named objects".to_owned(),
-            ]),
             Order::Reimport(tables) => match self.reimport(&tables).await {
                 Ok(()) => return self.awaiting.push(reply),
                 Err(failure) => Err(failure),
@@ -554,10 +542,6 @@ impl Driver {
         };
         self.migration.show_activity(None);
         let _ = reply.send(done.map_err(Failure::into_error));
-    }
-
-    async fn leave(&mut self, scope: Scope, consent: Consent) -> Result<Vec<String>> {
-        self.migration.leave(scope, &consent).await
     }
 
     /// Carries out an order that needs the present definitions of a source that is followed.
@@ -622,26 +606,6 @@ impl Driver {
         migration.site.update(begin).await
     }
 
-    /// Takes `pyql.reimport` as the answer to the question at which a cutover from standby has stopped.
-    fn answers_on_standby(&mut self, names: &[String]) -> bool {
-        let site = &self.migration.site;
-        let is_on_standby = site
-            .source()
-            .is_ok_and(|source| source.phase == Phase::Standby);
-        let (true, Ok(schema)) = (is_on_standby, site.schema()) else {
-            return false;
-        };
-        let mut has_answered = false;
-        for table in schema
-            .tables
-            .values()
-            .filter(|table| names.contains(&table.name))
-        {
-            has_answered |= self.migration.questions.answer(table.id);
-        }
-        has_answered
-    }
-
     async fn reimport(&mut self, names: &[String]) -> Result<()> {
         let phase = self.migration.site.source()?.phase;
         let schema = self.migration.site.schema()?;
@@ -667,9 +631,10 @@ impl Driver {
                     format!("table \"{name}\" was not imported"),
                 )
             };
-            let table = *table.ok_or_else(unknown)?;
-            self.migration.doubts.tables.insert(table);
-            self.migration.questions.answer(table);
+            self.migration
+                .doubts
+                .tables
+                .insert(*table.ok_or_else(unknown)?);
         }
         self.migration.known = None;
         Ok(())

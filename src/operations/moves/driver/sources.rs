@@ -4,19 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::error::{Error, SqlState};
-use pyql_catalog::consent::Consent;
+use pyql_base::runtime::Instant;
 use pyql_catalog::source::{Phase, Source};
 use pyql_catalog::{EngineKind, ReplicaState};
 use pyql_engine::source::message::{SourceError, SwitchStep};
 use pyql_manager::source::{Order, Reply};
+use pyql_types::id::SchemaVersion;
 use uuid::Uuid;
 
 use super::{AUTOMATIC_FAILURES_MAX, COUNTERS_PAUSE, Driver};
-use crate::carry::{follow_logins, follow_revoked_logins};
+use crate::carry::follow_logins;
 use crate::counters;
 use crate::failure::{Failure, Result};
-use crate::leaving::Scope;
-use crate::migration::Migration;
 use crate::verify::Comparison;
 
 /// The interval at which an arrival looks whether its source is in sync.
@@ -24,6 +23,16 @@ const ARRIVAL_POLL: Duration = Duration::from_millis(100);
 
 /// The interval at which a source is asked for its logins.
 const LOGINS_PAUSE: Duration = Duration::from_secs(5);
+
+/// The factor by which the pause after a search for direct changes is longer than the search.
+const DRIFT_PAUSE_FACTOR: u32 = 50;
+
+/// The result of the last search for direct changes of a source's definitions.
+pub(super) struct Drift {
+    found: Option<Failure>,
+    schema: SchemaVersion,
+    valid_until: Instant,
+}
 
 impl Driver {
     fn sources(&self) -> Result<Vec<Arc<Source>>> {
@@ -33,16 +42,15 @@ impl Driver {
     /// The step of a data cluster whose objects do not all come from one source.
     pub(super) async fn step_shared(&mut self) -> Result<Duration> {
         Box::pin(self.accept_direct_changes()).await?;
-        let mut changed = None;
-        for source in self.sources()? {
-            changed = changed.or(self.follow_drift(&source).await);
-        }
         self.follow_logins().await;
         let sources = self.sources()?;
         self.told_counters
             .retain(|id, _| sources.iter().any(|source| source.database == *id));
-        let refusal = self.acceptance.clone().and_then(Result::err);
-        let changed = refusal.or(self.logins_failure.clone()).or(changed);
+        let mut changed = self
+            .acceptance
+            .clone()
+            .and_then(Result::err)
+            .or(self.logins_failure.clone());
         for source in &sources {
             if self.migration.replica_state(source)?.is_none() {
                 if source.share.arrival.is_some() {
@@ -51,12 +59,11 @@ impl Driver {
                         Error::unavailable("the join was interrupted").into()
                     ));
                 }
-                let mut other = self.migration.of(source.database);
-                Box::pin(self.migration_of(&mut other)?.forget_source()).await?;
+                self.remove_source(Some(source.database)).await?;
                 return Ok(Duration::ZERO);
             }
             // One that does not answer must not hold up the others.
-            let _ = self.tend(source).await;
+            changed = changed.or(self.tend(source).await.ok().flatten());
         }
         let Some(source) = sources.iter().find(|source| source.share.arrival.is_some()) else {
             self.show_error(changed.as_ref());
@@ -88,13 +95,14 @@ impl Driver {
     }
 
     /// Keeps the sequences of a PostgreSQL source near those of the data cluster, in case that is lost.
-    /// The other engines raise their counters with the rows.
-    pub(super) async fn tend(&mut self, source: &Source) -> Result<()> {
+    /// The other engines raise their counters with the rows. Returns a report on definitions of other
+    /// programs. The replica's own tables are then intact, so it stays in sync.
+    pub(super) async fn tend(&mut self, source: &Source) -> Result<Option<Failure>> {
         let migration = self.migration.of(source.database);
         if migration.replica_state(source)? != Some(ReplicaState::InSync) {
             self.told_counters.remove(&source.database);
             Box::pin(migration.refill_if_allowed()).await?;
-            return Ok(());
+            return Ok(None);
         }
         migration.manager.joins.list_replicas_in_source().await?;
         if let Err(failure) = Box::pin(migration.note_published()).await {
@@ -110,34 +118,32 @@ impl Driver {
                 .await?;
             *told = counters;
         }
-        Ok(())
-    }
-
-    /// Follows the direct changes of a source's catalog. Returns what the operator has to know of them.
-    pub(super) async fn follow_drift(&mut self, source: &Source) -> Option<Failure> {
-        let migration = self.migration.of(source.database);
-        let attempted = self.drift.entry(source.database).or_default();
-        let followed = Box::pin(migration.follow_drift(attempted)).await;
-        let source = migration.site.source().ok()?;
-        match followed {
-            Ok(true) => self.logins_asked = None,
-            Ok(false) => {}
-            Err(failure) if failure.is_lasting() => {
-                let reason = failure.reason();
-                return Some(Failure::refused(format!(
-                    "the direct changes of the source are not followed: {reason}"
-                )));
-            }
-            Err(failure) => tracing::debug!(
-                reason = failure.reason(),
-                "the direct changes of the source were not followed"
-            ),
+        let has_only_tables = schema.partitioning.is_empty()
+            && schema.views.is_empty()
+            && schema.routines.is_empty()
+            && schema.types.is_empty();
+        if has_only_tables || agent.0.engine() != EngineKind::Postgres {
+            return Ok(None);
         }
-        let unimported = source.carried.unimported.values().next();
-        unimported.map(|change| Failure::refused(change.reason.clone()))
+        let began = migration.now();
+        self.drift
+            .retain(|_, drift| drift.schema == schema.version && began < drift.valid_until);
+        if let Some(known) = self.drift.get(&source.database) {
+            return Ok(known.found.clone());
+        }
+        let found = agent.check_drift().await.err();
+        let now = migration.now();
+        let drift = Drift {
+            found: found.clone(),
+            schema: schema.version,
+            valid_until: now + now.since(began) * DRIFT_PAUSE_FACTOR,
+        };
+        self.drift.insert(source.database, drift);
+        Ok(found)
     }
 
-    /// Follows the passwords of the first source, if that is due.
+    /// Follows the passwords of the first source, if that is due. While it is out of sync, the roles stay
+    /// as they are, since its server may have gone back in time.
     pub(super) async fn follow_logins(&mut self) {
         let migration = &self.migration;
         let now = migration.now();
@@ -150,17 +156,14 @@ impl Driver {
         let (Ok(source), Ok(agent)) = (migration.site.source(), migration.agent()) else {
             return;
         };
-        let state = migration.replica_state(&source);
-        let is_in_sync = matches!(state, Ok(Some(ReplicaState::InSync)));
-        if !is_in_sync && source.carried.passwords.is_empty() {
+        if !matches!(
+            migration.replica_state(&source),
+            Ok(Some(ReplicaState::InSync))
+        ) {
             return;
         }
         self.logins_asked = Some(now);
-        let followed = if is_in_sync {
-            Box::pin(follow_logins(&migration.site, &agent, &source)).await
-        } else {
-            Box::pin(follow_revoked_logins(&migration.site, &agent, &source)).await
-        };
+        let followed = Box::pin(follow_logins(&migration.site, &agent, &source)).await;
         self.logins_failure = followed.err().map(|failure| {
             let reason = failure.reason();
             Failure::refused(format!(
@@ -170,11 +173,7 @@ impl Driver {
     }
 
     /// Gives a source back; with `None`, the only source.
-    pub(super) async fn remove_source(
-        &mut self,
-        database: Option<Uuid>,
-        consent: &Consent,
-    ) -> Result<Vec<String>> {
+    pub(super) async fn remove_source(&mut self, database: Option<Uuid>) -> Result<Vec<String>> {
         let sources = self.sources()?;
         let first = self.migration.site.source()?.database;
         if database.is_none() && sources.len() > 1 {
@@ -191,42 +190,18 @@ impl Driver {
                 source.location
             )));
         }
-        let migration = self.migration_of(&mut other)?;
-        let notes = migration
-            .leave(Scope::Source(source.database), consent)
-            .await?;
-        self.end_arrival_of(&source);
-        Ok(notes)
-    }
-
-    /// See [`Order::UndoJoin`].
-    pub(super) async fn undo_join(&mut self, database: Uuid) -> Result<Vec<String>> {
-        let mut other = self.migration.of(database);
-        let source = other.site.source()?;
-        // The join may have succeeded at the last moment.
-        if source.phase == Phase::Serving && !source.is_joining() {
-            return self
-                .remove_source(Some(database), &Consent::default())
-                .await;
-        }
-        Box::pin(self.migration_of(&mut other)?.undo_join()).await?;
-        self.end_arrival_of(&source);
-        Ok(Vec::new())
-    }
-
-    /// Returns the driver's own steps if `other` is for the first source, since they know its stream.
-    fn migration_of<'a>(&'a mut self, other: &'a mut Migration) -> Result<&'a mut Migration> {
-        let is_first = other.site.database == Some(self.migration.site.source()?.database);
-        Ok(if is_first { &mut self.migration } else { other })
-    }
-
-    /// Answers those who wait for the tables of a source that is gone.
-    fn end_arrival_of(&mut self, source: &Source) {
+        let migration = if source.database == first {
+            &mut self.migration
+        } else {
+            &mut other
+        };
+        let detached = migration.detach(false).await;
         if source.share.arrival.is_some() {
             self.answer_awaiting(&Err(Failure::refused(
                 "the source was removed during its import",
             )));
         }
+        Ok(detached?.into_notices())
     }
 
     /// Repairs the only source. Of several, repairs those that are quarantined or were found to differ.

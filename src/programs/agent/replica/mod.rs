@@ -16,11 +16,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result as ErrorResult, SqlState};
 use pyql_base::runtime::{Disk, Runtime, TaskSet};
+use pyql_catalog::SequenceValues;
 use pyql_catalog::group::Version;
-use pyql_catalog::permit::Permit;
-use pyql_catalog::schema::Schema;
 use pyql_catalog::server_objects::Approvals;
-use pyql_catalog::{EngineKind, SequenceValues};
 use pyql_endpoint::directory::failed;
 use pyql_endpoint::message::{
     AgentInfo, CallResult, DatabaseDescription, DeliveryHeader, EndpointAnswer, EndpointCall,
@@ -108,9 +106,6 @@ pub struct AgentOptions {
     pub approvals: Arc<Approvals>,
     /// The bytes of its log that a source's server may keep for the change stream.
     pub retained_bytes_max: u64,
-    /// The [identity](crate::ServerDatabases::identity) of a database that pyql has created. Its owner has
-    /// given pyql no other database of that name.
-    pub created: Option<String>,
 }
 
 impl Default for AgentOptions {
@@ -122,7 +117,6 @@ impl Default for AgentOptions {
             trusts_functions: false,
             approvals: Arc::default(),
             retained_bytes_max: pyql_source::service::RETAINED_BYTES_MAX,
-            created: None,
         }
     }
 }
@@ -182,9 +176,6 @@ impl AgentReplica {
             database.trust_functions();
         }
         database.approve(&options.approvals);
-        if let Some(identity) = &options.created {
-            database.expect_created(identity);
-        }
         let disk = runtime.disk();
         let chunks = chunks(&directory);
         let removed = disk.remove_directory(&chunks);
@@ -318,7 +309,6 @@ impl AgentReplica {
             EndpointRequest::Describe => self.describe().await,
             EndpointRequest::WriteTo(location) => {
                 // The database joins as a mirror.
-                self.has_left.store(false, Ordering::Relaxed);
                 self.memory.forget(&self.runtime).await;
                 let stored = self.database.set_write_to(&location, &self.runtime).await;
                 stored
@@ -330,8 +320,6 @@ impl AgentReplica {
             {
                 Ok(EndpointAnswer::Done)
             }
-            // The leader has missed the answer.
-            EndpointRequest::Release(_) if self.has_left() => Ok(EndpointAnswer::Done),
             _ => self.serve_replica(call, copy_progress).await,
         }
     }
@@ -409,33 +397,8 @@ impl AgentReplica {
 
     /// Leaves the tables to the owner of the database, without being asked by a
     /// node. Does nothing if the database is no replica.
-    pub async fn release(&self, _permit: &Permit) -> ErrorResult<Losses> {
-        self.release_at(&SequenceValues::default()).await
-    }
-
-    /// The data cluster and the schema of a mirror; `None` if the database is no mirror.
-    pub async fn mirrored(&self) -> ErrorResult<Option<(ClusterId, Arc<Schema>)>> {
-        if self.is_claimed().await? {
-            return Ok(None);
-        }
-        let stored = self.database.replica_schema(&self.runtime).await;
-        stored.map_err(|error| Error::unavailable(error.to_string()))
-    }
-
-    /// Whether the database is the source of a data cluster.
-    pub async fn is_claimed(&self) -> ErrorResult<bool> {
-        let is_source = self.is_source().await;
-        is_source.map_err(|fault| Error::unavailable(fault.to_string()))
-    }
-
-    /// The permanent id of the database.
-    pub fn uuid(&self) -> uuid::Uuid {
-        self.uuid
-    }
-
-    /// The database system that stores the rows.
-    pub fn engine(&self) -> EngineKind {
-        self.database.engine()
+    pub async fn release(&self) -> ErrorResult<()> {
+        self.release_at(&SequenceValues::default()).await.map(drop)
     }
 
     async fn release_at(&self, values: &SequenceValues) -> ErrorResult<Losses> {
@@ -469,10 +432,10 @@ impl AgentReplica {
     ) -> Result<Losses, Fault> {
         let released = replica.release(sequence_values, ReleaseMode::Final).await;
         self.close().await;
-        let losses = released.inspect_err(
-            |fault| tracing::error!(%fault, "the tables are still those of a replica"),
-        )?;
         self.note_release();
+        let losses = released.inspect_err(
+            |fault| tracing::error!(%fault, "the tables are still those of a replica; use --release"),
+        )?;
         losses.lines().for_each(|line| tracing::warn!("{line}"));
         if self.source.take_leaves_no_trace() {
             self.forget_identity(&SequenceValues::default()).await?;
@@ -524,7 +487,7 @@ impl AgentReplica {
             location: self.source.location(),
             server: engine.server_address(),
             shards: self.source.shards().await.map_err(failed)?,
-            forbids_replace: !self.source.has_permit_record().await.map_err(failed)?,
+            forbids_replace: !self.source.may_replace().await.map_err(failed)?,
             profile: self.database.profile(&self.runtime).await.map_err(failed)?,
             engine: self.database.engine(),
             database: self.uuid,

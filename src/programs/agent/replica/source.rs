@@ -5,14 +5,12 @@ use std::sync::atomic::Ordering;
 
 use pyql_base::error::Error;
 use pyql_catalog::SequenceValues;
-use pyql_catalog::permit::Permit;
 use pyql_catalog::schema::Schema;
 use pyql_endpoint::{CopyFile, CopySource, Fault, ReplicaPosition};
 use pyql_engine::StorageError;
 use pyql_engine::copy::copy_path;
 use pyql_engine::position::LogPosition;
 use pyql_engine::release::{Losses, ReleaseMode};
-use pyql_engine::server_catalog::ServerCatalog;
 use pyql_engine::source::message::{Refill, SourceAnswer, SourceError, SourceRequest, SwitchStep};
 use pyql_engine::transfer::CopyWriter;
 use pyql_source::shard::Shard;
@@ -28,7 +26,7 @@ fn unreachable(error: StorageError) -> Fault {
 
 impl AgentReplica {
     /// The location of the database without the password.
-    pub fn location(&self) -> String {
+    pub(crate) fn location(&self) -> String {
         self.source.location()
     }
 
@@ -142,7 +140,6 @@ impl AgentReplica {
             schema,
             file,
             term: None,
-            permit: None,
         };
         let mirror = self
             .database
@@ -207,22 +204,12 @@ impl AgentReplica {
         self.replica(cluster).await?.replica.position().await
     }
 
-    /// See [`SourceRequest::ListCatalog`].
-    pub async fn list_catalog(&self) -> Result<ServerCatalog, Error> {
-        let listed = self.source.list_catalog().await;
-        listed.map_err(|error| Error::unavailable(error.to_string()))
-    }
-
     /// Like [`AgentReplica::release`], but a mirror loses its endpoint id, too. `values` has the
     /// positions of sequences in the log, and is empty without it.
-    pub async fn release_without_trace(
-        &self,
-        values: &SequenceValues,
-        _permit: &Permit,
-    ) -> Result<Losses, Error> {
+    pub async fn release_without_trace(&self, values: &SequenceValues) -> Result<Losses, Error> {
         let failed = |fault: Fault| Error::unavailable(fault.to_string());
         let mut losses = Losses::default();
-        if !self.is_claimed().await? {
+        if !self.is_source().await.map_err(failed)? {
             losses = self.release_at(values).await?;
         }
         self.forget_identity(values).await.map_err(failed)?;
@@ -263,17 +250,14 @@ impl AgentReplica {
         connection.forget_identity().await
     }
 
-    /// Fails for an emptied source, for a late call to a database that was given back, and if data
-    /// clusters share the database, since a mirror's own tables and locks exist only once.
+    /// Fails for an emptied source, and if data clusters share the database, since a mirror's own
+    /// tables and locks exist only once.
     pub(super) async fn check_may_mirror(&self, cluster: ClusterId) -> Result<(), Fault> {
         if self.memory.cluster().await == Some(cluster) {
             return Err(Fault::Tampered(
                 "the source has lost pyql's own tables: it was emptied, restored or released"
                     .to_owned(),
             ));
-        }
-        if self.has_left() {
-            return Err(Fault::Unreachable("the database was released".to_owned()));
         }
         let mut connection = self
             .database

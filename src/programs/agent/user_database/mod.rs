@@ -41,9 +41,6 @@ pub trait UserDatabase: Send + Sync {
     /// Lets a mirror have the functions of the data cluster's owner. Only PostgreSQL can run them.
     fn trust_functions(&mut self) {}
 
-    /// See [`AgentOptions::created`](crate::AgentOptions::created). pyql creates only PostgreSQL databases.
-    fn expect_created(&mut self, _identity: &str) {}
-
     /// Lets clients use extensions and functions of the server. Only PostgreSQL has such.
     fn approve(&mut self, _approvals: &Arc<Approvals>) {}
 

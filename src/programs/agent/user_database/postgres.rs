@@ -46,10 +46,6 @@ impl UserDatabase for PostgresServer {
         self.0.trusts_functions = true;
     }
 
-    fn expect_created(&mut self, identity: &str) {
-        self.0.expect_created(identity);
-    }
-
     fn approve(&mut self, approvals: &Arc<Approvals>) {
         self.0.approvals = approvals.clone();
     }

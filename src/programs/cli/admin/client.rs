@@ -21,8 +21,8 @@ use crate::secret::{Login, is_interactive, prompt};
 use crate::status::table::cell;
 use crate::tls::ClientFlags;
 
-/// The timeout for a change or a statement. The removal of a mirror may rewrite all its rows.
-const CHANGE_MAX: Duration = Duration::from_secs(24 * 3600);
+/// The timeout for a change or a statement.
+const CHANGE_MAX: Duration = Duration::from_secs(600);
 
 #[derive(Args)]
 pub(crate) struct ConnectionFlags {

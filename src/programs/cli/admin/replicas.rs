@@ -37,10 +37,6 @@ pub(crate) enum Action {
     Remove {
         #[command(flatten)]
         replica: Replica,
-        /// Accepts that the database lacks something. Give the name that the error shows in brackets, such as
-        /// primary-key:pages. Repeat the flag for more names
-        #[arg(long, value_name = "NAME", value_delimiter = ',')]
-        accept: Vec<String>,
         #[command(flatten)]
         confirmation: Confirmation,
     },
@@ -123,7 +119,6 @@ impl Action {
             }
             Action::Remove {
                 replica,
-                accept,
                 confirmation,
             } => {
                 let (path, address) = replica.find(client).await?;
@@ -132,16 +127,7 @@ impl Action {
                     replica.id, replica.database
                 );
                 confirmation.ask(&format!("removes {what}"))?;
-                let removed = if accept.is_empty() {
-                    client.delete(&path).await
-                } else {
-                    let endpoint = path.rsplit('/').next();
-                    let step = json!({"step": "remove", "endpoint": endpoint, "accept": accept});
-                    client
-                        .post(&route(&replica.database, "source/step"), step)
-                        .await
-                };
-                client.report(&format!("Removed {what}."), removed)
+                client.report(&format!("Removed {what}."), client.delete(&path).await)
             }
             Action::Repair {
                 replica,

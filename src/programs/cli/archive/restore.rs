@@ -3,7 +3,6 @@
 //! It builds each data cluster in a file on this machine, and sends that like any backup. So the
 //! nodes need neither the store nor the key, and check all that they get.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,11 +22,9 @@ use pyql_backup::point_in_time::{Occurrence, PointInTime};
 use pyql_backup::{check_name, message};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::{Instant, Runtime};
-use pyql_catalog::{Catalog, Cluster, UserKind};
+use pyql_catalog::{Catalog, Cluster};
 use pyql_manager::proxied::proxied_name_error;
 use pyql_store::invalid_argument;
-use pyql_types::id::ClusterId;
-use tempfile::TempDir;
 
 use super::choose::{ambiguous, choose, describe, last_time_before_drop, named};
 use super::flags::SourceFlags;
@@ -109,16 +106,6 @@ struct Restoring<'a> {
     target: GroupDirectory,
     archive: Archive,
     old: ArchivedCatalog,
-    /// The losses in sources that the owner has accepted, by the ids of the archived databases.
-    agreed: Mutex<BTreeMap<ClusterId, Vec<String>>>,
-}
-
-/// The archived state of a database, in a file on this machine.
-struct Contents {
-    export: Arc<Mutex<Export>>,
-    /// The roles that it needs.
-    roles: Catalog,
-    _directory: TempDir,
 }
 
 impl Restore {
@@ -188,7 +175,6 @@ impl Restore {
             target,
             archive,
             old,
-            agreed: Mutex::default(),
         }
         .run(&clusters)
         .await
@@ -277,15 +263,18 @@ impl Restoring<'_> {
             return Err(error.clone());
         }
         if self.flags.dry_run {
-            self.rehearse(&plans, Mode::PlannedDryRun).await?;
+            for (cluster, plan) in plans {
+                if let Some(existing) = self.existing(cluster).filter(|own| own.has_source) {
+                    self.restore_contents(cluster, plan?, &existing.name)
+                        .await?;
+                }
+            }
             say(DRY_RUN);
             return Ok(());
         }
         if self.flags.cluster.is_some() {
             return self.restore_clusters(plans).await;
         }
-        // Roles, limits and other databases come back only once all sources have their consent.
-        self.rehearse(&plans, Mode::Consent).await?;
         let mut shared = CatalogRestore {
             group: self.archive.group,
             catalog: excerpt::without_clusters(&self.old.catalog),
@@ -295,22 +284,6 @@ impl Restoring<'_> {
         let restored = self.restore_clusters(plans).await;
         shared.step = RestoreStep::Limits;
         restored.and(self.node.restore_catalog(&shared).await)
-    }
-
-    /// Checks the restore of each database that has a source, and changes nothing.
-    async fn rehearse(&self, plans: &[Planned<'_>], mode: Mode) -> Result<()> {
-        for (cluster, plan) in plans {
-            if let (Some(existing), Ok(plan)) = (self.with_source(cluster), plan) {
-                let contents = self.contents(cluster, plan.clone()).await?;
-                self.send(cluster, &contents, &existing.name, mode).await?;
-            }
-        }
-        Ok(())
-    }
-
-    fn with_source(&self, cluster: &Cluster) -> Option<&ExistingDatabase> {
-        self.existing(cluster)
-            .filter(|existing| existing.has_source)
     }
 
     /// The database of the target that has the name of an archived one.
@@ -519,27 +492,6 @@ impl Restoring<'_> {
         plan: RestorePlan,
         name: &str,
     ) -> Result<i64> {
-        let contents = self.contents(cluster, plan).await?;
-        // The roles must not come back for a restore that the owner then declines.
-        let is_asked = self.agreed.lock().contains_key(&cluster.id);
-        if !is_asked && self.with_source(cluster).is_some() && self.lacks_any(&contents.roles) {
-            self.send(cluster, &contents, name, Mode::Consent).await?;
-        }
-        self.restore_catalog(contents.roles.clone()).await?;
-        self.send(cluster, &contents, name, Mode::Planned).await
-    }
-
-    /// Whether the target lacks a role of an archived catalog.
-    fn lacks_any(&self, catalog: &Catalog) -> bool {
-        let mut users = catalog.users.values();
-        users.any(|user| {
-            let mut names = self.target.roles.values();
-            user.kind != UserKind::Service && names.all(|name| *name != user.name)
-        })
-    }
-
-    /// Builds the archived state of a data cluster on this machine.
-    async fn contents(&self, cluster: &Arc<Cluster>, plan: RestorePlan) -> Result<Contents> {
         let runtime = &self.node.runtime;
         let scratch = self.flags.scratch.clone();
         let directory = scratch_directory(&scratch.unwrap_or_else(std::env::temp_dir))?;
@@ -561,56 +513,48 @@ impl Restoring<'_> {
         // Access is restored with the catalog.
         let definitions = &mut export.definitions;
         (definitions.sharers, definitions.granted) = Default::default();
-        let roles = definitions.roles.keys().copied().chain([cluster.owner]);
-        let roles = excerpt::of_roles(&self.old.with_later_roles, roles);
-        Ok(Contents {
-            export: Arc::new(Mutex::new(export)),
-            roles,
-            _directory: directory,
-        })
-    }
-
-    /// Sends the contents to the data cluster with this name. Returns the time of their state.
-    async fn send(
-        &self,
-        cluster: &Cluster,
-        contents: &Contents,
-        name: &str,
-        mode: Mode,
-    ) -> Result<i64> {
+        let roles: Vec<_> = definitions.roles.keys().copied().collect();
+        let is_dry_run = self.flags.dry_run;
+        let mut names = definitions.roles.values();
+        let lacks_roles = names.any(|name| self.target.roles.values().all(|own| own != name));
+        if !is_dry_run {
+            let roles = roles.into_iter().chain([cluster.owner]);
+            self.restore_catalog(excerpt::of_roles(&self.old.with_later_roles, roles))
+                .await?;
+        }
         let request = message::Restore {
             cluster: name.to_owned(),
             replace: true,
-            // A rehearsal has not created the roles.
-            no_owner: mode != Mode::Planned && self.lacks_any(&contents.roles),
+            // A dry run has not created the roles.
+            no_owner: is_dry_run && lacks_roles,
             at: None,
             occurrence: None,
             source: None,
         };
-        let with_source = self.with_source(cluster);
-        let with_source = with_source.filter(|existing| !existing.is_empty);
+        let export = Arc::new(Mutex::new(export));
+        let with_source = self
+            .existing(cluster)
+            .filter(|own| own.has_source && !own.is_empty);
         let is_archived = match with_source {
             Some(existing) => self.is_archived(existing).await?,
             None => false,
         };
-        let agreed = self.agreed.lock().get(&cluster.id).cloned();
         let order = Order {
             request: &request,
-            mode,
+            mode: if is_dry_run {
+                Mode::PlannedDryRun
+            } else {
+                Mode::Planned
+            },
             permission: Permission {
                 flags: &self.flags.in_place,
                 s3: self.s3,
                 is_archived,
                 is_authentic: true,
-                agreed: agreed.as_deref().unwrap_or_default(),
             },
         };
-        let parts = || PartSource::Snapshot(&contents.export, &self.node.runtime);
-        let restored = restore_persistently(&self.node, parts, order).await?;
-        if mode == Mode::Consent {
-            self.agreed.lock().insert(cluster.id, restored.losses);
-        }
-        Ok(restored.time)
+        let parts = || PartSource::Snapshot(&export, runtime);
+        restore_persistently(&self.node, parts, order).await
     }
 
     /// Waits until the archive has the state that a database had when the command began. Returns false

@@ -37,8 +37,6 @@ pub(crate) struct Permission<'a> {
     pub(crate) is_archived: bool,
     /// Whether the restored state comes from an archive, which only the holders of its key can write.
     pub(crate) is_authentic: bool,
-    /// The names that the owner has accepted earlier in this command.
-    pub(crate) agreed: &'a [String],
 }
 
 impl Permission<'_> {
@@ -87,21 +85,15 @@ impl Permission<'_> {
         }
     }
 
-    /// Asks for the consent that the flags lack.
-    pub(super) fn ask(self, existing: &ExistingDatabase, findings: &[Finding]) -> Result<()> {
-        let subject = format!("the restore of {}", existing.name);
-        consent::require(&mut self.consent(), findings.to_vec(), &subject)
-    }
-
-    /// Asks for consent, stops the writes, and takes the backup.
+    /// Asks for the consent that the flags lack, and takes the backup.
     pub(super) async fn obtain(
         self,
-        (node, job): (&BackupClient, Uuid),
+        node: &BackupClient,
         existing: &ExistingDatabase,
         findings: &[Finding],
     ) -> Result<Approval> {
-        self.ask(existing, findings)?;
-        node.stop_writes(job).await;
+        let subject = format!("the restore of {}", existing.name);
+        consent::require(&mut self.consent(), findings.to_vec(), &subject)?;
         let mut saved = None;
         if let Some(address) = self.store() {
             let run = BackupRun {
@@ -110,11 +102,7 @@ impl Permission<'_> {
                 keep: None,
             };
             let store = shelf::open(address, self.s3, &node.runtime)?;
-            let written = tokio::select! {
-                written = run.write_to(&store) => written?,
-                error = node.keep_alive(job) => return Err(error),
-            };
-            saved = Some(written.index);
+            saved = Some(run.write_to(&store).await?.index);
         }
         // The flags may also accept what the leader only finds once the writers wait.
         let mut accepted = self.flags.accept.clone();
@@ -133,7 +121,7 @@ impl Permission<'_> {
     }
 
     fn consent(self) -> Consent {
-        let mut consent = Consent::new([&self.flags.accept[..], self.agreed].concat());
+        let mut consent = Consent::new(self.flags.accept.clone());
         if self.is_authentic {
             consent.accept(RUNS_CODE);
         }

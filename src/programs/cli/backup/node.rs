@@ -35,9 +35,6 @@ const RETRIES_MAX: Duration = Duration::from_secs(60);
 const POLL_MIN: Duration = Duration::from_millis(10);
 const POLL_MAX: Duration = Duration::from_millis(200);
 
-/// The pause between two calls that only show that the client is still there.
-const KEEP_ALIVE: Duration = Duration::from_secs(2);
-
 /// The path for restoring a part of a catalog.
 const CATALOG: &str = "restore/catalog";
 
@@ -157,29 +154,6 @@ impl BackupClient {
         self.call(Method::POST, &format!("backups/{job}/confirm"), body.into())
             .await
             .map(drop)
-    }
-
-    /// Has the database that a restore overwrites refuse writes, while this client keeps calling. If that
-    /// fails, as with a node of 0.6.0, the calls that follow report what is wrong.
-    pub(crate) async fn stop_writes(&self, job: Uuid) {
-        let path = format!("backups/{job}/write-stop");
-        let _ = self.call(Method::POST, &path, Bytes::new()).await;
-    }
-
-    /// Undoes [`BackupClient::stop_writes`]. If that fails, the node does it later.
-    pub(crate) async fn allow_writes(&self, job: Uuid) {
-        let path = format!("backups/{job}/write-stop");
-        let _ = self.call_once(Method::DELETE, &path, Bytes::new()).await;
-    }
-
-    /// Keeps calling a job, so that it knows that its client is still there.
-    pub(crate) async fn keep_alive(&self, job: Uuid) -> Error {
-        loop {
-            self.runtime.sleep(KEEP_ALIVE).await;
-            if let Err(error) = self.progress(job).await {
-                return error;
-            }
-        }
     }
 
     /// Restores a part of a catalog, and shows the notes that are new. Only admins may.

@@ -14,7 +14,6 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::msgpack;
 use pyql_base::runtime::Runtime;
 use pyql_base::terminal::printable;
-use pyql_catalog::consent::names_for;
 use pyql_store::invalid_argument;
 use pyql_types::id::ClusterId;
 use uuid::Uuid;
@@ -84,16 +83,6 @@ pub(crate) enum Mode {
     Planned,
     /// Checks what the caller has shown already, and stops.
     PlannedDryRun,
-    /// Like [`Mode::PlannedDryRun`], but fails unless the owner accepts the findings.
-    Consent,
-}
-
-/// The result of a restore, or of its dry run.
-pub(crate) struct Restored {
-    /// The time of the restored state.
-    pub(crate) time: i64,
-    /// The names of what the restore destroys in a source.
-    pub(crate) losses: Vec<String>,
 }
 
 /// A restore as the user has asked for it.
@@ -106,7 +95,7 @@ pub(crate) struct Order<'a> {
 
 impl Mode {
     fn is_dry_run(self) -> bool {
-        matches!(self, Mode::DryRun | Mode::PlannedDryRun | Mode::Consent)
+        matches!(self, Mode::DryRun | Mode::PlannedDryRun)
     }
 }
 
@@ -134,7 +123,6 @@ impl Restore {
                 s3: &self.s3,
                 is_archived: false,
                 is_authentic: false,
-                agreed: &[],
             },
         };
         let restored = async {
@@ -149,18 +137,18 @@ impl Restore {
             let chosen = shelf::choose(all, self.backup.as_deref(), &request)?;
             restore_persistently(&node, || PartSource::of(&store, &chosen.folder), order).await
         };
-        let restored = restored.await.map_err(|error| error.map_texts(printable))?;
+        let time = restored.await.map_err(|error| error.map_texts(printable))?;
         if self.dry_run {
             say(DRY_RUN);
         } else {
-            say_restored(&request.cluster, restored.time);
+            say_restored(&request.cluster, time);
         }
         Ok(())
     }
 }
 
 /// Restores the file of an embedded replica like a backup.
-async fn restore_replica(node: &BackupClient, file: PathBuf, order: Order<'_>) -> Result<Restored> {
+async fn restore_replica(node: &BackupClient, file: PathBuf, order: Order<'_>) -> Result<i64> {
     // Otherwise an admin could unknowingly become the owner of a user's functions.
     let Some((owner, name)) = order.request.cluster.split_once('/') else {
         return Err(invalid_argument("a file is taken for a replica, which does not name its owner".to_owned())
@@ -195,17 +183,6 @@ pub(crate) fn overwritten(existing: &ExistingDatabase, source: ClusterId) -> Str
     format!("{} (about {size} MiB{origin})", existing.name)
 }
 
-/// Shows which backup is restored, and what it lacks.
-fn say_origin(head: &Head) {
-    say(&format!(
-        "restoring {}/{} as of {}",
-        head.owner,
-        head.name,
-        shown_time(head.time)
-    ));
-    say_lacks(head);
-}
-
 /// Shows what a restore overwrites, and with what.
 fn announce(progress: &JobProgress, head: &Head, restore: &message::Restore) {
     let action = match &progress.overwrites {
@@ -225,12 +202,12 @@ fn announce(progress: &JobProgress, head: &Head, restore: &message::Restore) {
     ));
 }
 
-/// Restores a backup, and begins again if the leader changes.
+/// Restores a backup, and begins again if the leader changes. Returns the time of the restored state.
 pub(crate) async fn restore_persistently<'a>(
     node: &BackupClient,
     parts: impl Fn() -> PartSource<'a>,
     order: Order<'_>,
-) -> Result<Restored> {
+) -> Result<i64> {
     let mut attempts = 1;
     loop {
         match restore(node, parts(), order).await {
@@ -243,11 +220,7 @@ pub(crate) async fn restore_persistently<'a>(
     }
 }
 
-async fn restore(
-    node: &BackupClient,
-    mut parts: PartSource<'_>,
-    order: Order<'_>,
-) -> Result<Restored> {
+async fn restore(node: &BackupClient, mut parts: PartSource<'_>, order: Order<'_>) -> Result<i64> {
     let Order {
         request: restore,
         mode,
@@ -256,7 +229,13 @@ async fn restore(
     let (header, first) = parts.read(0).await?;
     let head = BackupPart::open(&first)?.head()?;
     let mut meter = Meter::new(&node.runtime);
-    say_origin(&head);
+    say(&format!(
+        "restoring {}/{} as of {}",
+        head.owner,
+        head.name,
+        shown_time(head.time)
+    ));
+    say_lacks(&head);
     let job = if mode.is_dry_run() {
         // It must not end a restore that waits to be resumed.
         node.runtime.random_uuid()
@@ -287,38 +266,24 @@ async fn restore(
             0 => (header, first),
             last => parts.read(last).await?,
         };
-        // Without a source, --replace is all the consent that is needed.
-        let stops_writes = progress.overwrites.is_some() && with_source.is_none();
-        if stops_writes {
-            node.stop_writes(job).await;
-        }
-        let sent = send(node, job, (&mut parts, next), (&head, &mut meter)).await;
-        if stops_writes && sent.is_err() {
-            node.allow_writes(job).await;
-        }
-        sent?;
+        send(node, job, (&mut parts, next), (&head, &mut meter)).await?;
         progress = match &with_source {
             Some(existing) => finish_in_place(node, job, existing, order, &mut meter).await?,
-            None => finish(node, job, &mut meter)
-                .await
-                .map_err(unless_unknown)?,
+            None => {
+                let finished = async {
+                    node.finish(job).await?;
+                    node.follow(job, &mut meter).await
+                };
+                finished.await.map_err(unless_unknown)?
+            }
         };
     }
     if mode.is_dry_run() {
         node.end(job).await;
     }
     drop(meter);
-    let losses = names_for(&progress.findings).into_iter();
-    let restored = Restored {
-        time: restore.at.unwrap_or(head.time),
-        losses: losses.map(str::to_owned).collect(),
-    };
-    report(node, job, progress).await.map(|()| restored)
-}
-
-async fn finish(node: &BackupClient, job: Uuid, meter: &mut Meter) -> Result<JobProgress> {
-    node.finish(job).await?;
-    node.follow(job, meter).await
+    report(node, job, progress).await?;
+    Ok(restore.at.unwrap_or(head.time))
 }
 
 /// Sends the part `next`, and all after it.
@@ -356,21 +321,11 @@ async fn finish_in_place(
     let permission = order.permission;
     let finished = async {
         let checked = permission.check(node, job, existing, meter).await?;
-        if order.mode == Mode::Consent {
-            permission.ask(existing, &checked.findings)?;
-            // The restore itself prints the notes.
-            return Ok(JobProgress {
-                notes: Vec::new(),
-                ..checked
-            });
-        }
         if order.mode.is_dry_run() {
             permission.say_missing(&checked.findings);
             return Ok(checked);
         }
-        let approval = permission
-            .obtain((node, job), existing, &checked.findings)
-            .await?;
+        let approval = permission.obtain(node, existing, &checked.findings).await?;
         let confirmed = async {
             node.confirm(job, &approval).await?;
             node.follow(job, meter).await

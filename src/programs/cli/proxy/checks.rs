@@ -6,20 +6,19 @@ use futures::future::{join_all, try_join_all};
 use pyql_auth::password::{PasswordForm, password_form};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::terminal::printable_list;
+use pyql_catalog::EngineKind;
 use pyql_catalog::consent::{Finding, flags_for};
-use pyql_catalog::proxied::Stage;
 use pyql_catalog::schema::Schema;
-use pyql_catalog::{EngineKind, Replica};
+use pyql_endpoint::directory;
 use pyql_engine::source::message::Scope;
 use pyql_introspection::access::WITHOUT_AUTH_QUERY;
 use pyql_introspection::definitions::Report;
 use pyql_node::recover::stopped_state;
-use pyql_source::engine::TRUST;
 use pyql_source::import::Examination;
 use pyql_source::mirror::withheld_triggers;
 
 use super::database::{Database, Role, agent_directory};
-use super::progress::rejoin_code;
+use super::progress::Progress;
 use super::refused;
 use super::setup::{OTHER_DIRECTORY, Settings, Setup};
 use super::urls::Urls;
@@ -127,18 +126,17 @@ pub(super) async fn before_start(setup: &mut Setup<'_>) -> Result<()> {
     let source = &setup.source;
     let runtime = setup.runtime;
     let progress = setup.progress()?;
-    if progress.stage == Stage::Released {
+    if progress.is_released {
         let message = format!(
             "{} was released, and a restart does not take it back",
             source.name
         );
         return Err(refused(message).hint(format!(
             "{OTHER_DIRECTORY} To let it join again in this directory, add --rejoin {}",
-            rejoin_code(&progress)
+            progress.rejoin_code()
         )));
     }
-    let has_served = progress.stage == Stage::Serving;
-    let role = if has_served {
+    let role = if progress.has_served {
         // The mirrors serve while the source is down.
         let Ok(Ok(role)) = runtime.timeout(SOURCE_WAIT, source.role(runtime)).await else {
             return Ok(());
@@ -150,11 +148,11 @@ pub(super) async fn before_start(setup: &mut Setup<'_>) -> Result<()> {
     let asked = runtime.timeout(SOURCE_WAIT, check_auth_query(setup)).await;
     match asked {
         Ok(Ok(has_own_password)) => setup.follows_own_password = has_own_password,
-        Ok(Err(error)) if !has_served => return Err(error),
+        Ok(Err(error)) if !progress.has_served => return Err(error),
         Ok(Err(error)) => tracing::warn!(%error, "the roles keep their last passwords"),
         Err(_) => {}
     }
-    if has_served && matches!(&role, Role::Source(standing) if standing.is_leaving) {
+    if progress.has_served && matches!(&role, Role::Source(standing) if standing.is_leaving) {
         let message = format!("the release of {} was interrupted", source.name);
         return Err(
             refused(message).hint("It may accept direct writes already. Repeat `pyql release`.")
@@ -163,8 +161,8 @@ pub(super) async fn before_start(setup: &mut Setup<'_>) -> Result<()> {
     match role.cluster() {
         Some(cluster) if Some(cluster) == progress.cluster => Ok(()),
         Some(_) => Err(of_another_cluster(source)),
-        None if !has_served => check_first_start(setup).await,
-        None if setup.consent.force && can_do_without_source(setup).await => Ok(()),
+        None if !progress.has_served => check_first_start(setup).await,
+        None if setup.consent.force && !looks_released(setup).await => Ok(()),
         None => {
             let message = format!(
                 "{} was released, or is not the database that {} was used for",
@@ -263,22 +261,16 @@ pub(super) async fn check_auth_query(setup: &Setup<'_>) -> Result<bool> {
 }
 
 /// Fails if one of several proxies starts without `--proxies`. It would become the only proxy that can
-/// connect to the servers, and its failure would stop the others. The caller has locked the directory.
+/// connect to the servers, and its failure would stop the others.
 pub(super) async fn refuse_forgotten_peers(settings: &Settings<'_>) -> Result<()> {
     let data = &settings.config.data;
-    if settings.peers.is_some() || settings.records.catalog().nodes.len() <= 1 {
+    let had_peers = |progress: &Progress| progress.has_peers && !progress.is_released;
+    if settings.peers.is_some() || !Progress::all(data)?.iter().any(had_peers) {
         return Ok(());
     }
-    let mut is_shared = false;
-    let known = settings.records.all()?;
-    for progress in known.iter().filter(|known| known.stage == Stage::Serving) {
-        // A damaged log stops only its own database.
-        let log = stopped_state(data, progress.cluster, settings.runtime).await;
-        let state = log.ok().flatten().and_then(|log| log.cluster);
-        is_shared |=
-            state.is_some_and(|state| state.replicas.values().any(Replica::follows_leader));
-    }
-    if !is_shared {
+    let _lock = directory::open(data, settings.runtime)?;
+    let log = stopped_state(data, None, settings.runtime).await?;
+    if log.is_none_or(|log| log.catalog.nodes.len() <= 1) {
         return Ok(());
     }
     let message = format!(
@@ -290,18 +282,18 @@ pub(super) async fn refuse_forgotten_peers(settings: &Settings<'_>) -> Result<()
     ))
 }
 
-/// Whether `--force` may go on with a source that lacks pyql's marks. It never takes tables over, so
-/// either the source has none, or a mirror may be left to serve from.
-async fn can_do_without_source(setup: &Setup<'_>) -> bool {
+/// Whether a source without pyql's marks still has its tables, and all mirrors have left too. That
+/// is what a release without the directory leaves, and --force would have nothing to serve from.
+async fn looks_released(setup: &Setup<'_>) -> bool {
     let runtime = setup.runtime;
     for mirror in setup.mirrors.iter().filter(|mirror| !mirror.is_missing()) {
         let role = runtime.timeout(SOURCE_WAIT, mirror.role(runtime)).await;
         if !matches!(role, Ok(Ok(Role::Free))) {
-            return true;
+            return false;
         }
     }
     let described = setup.source.engine.describe(runtime).await;
-    !described.is_ok_and(|(_, tables)| !tables.is_empty())
+    described.is_ok_and(|(_, tables)| !tables.is_empty())
 }
 
 pub(super) fn of_another_cluster(database: &Database) -> Error {
@@ -359,13 +351,6 @@ pub(super) async fn examine(setup: &Setup<'_>) -> Result<(Examination, Report)> 
     };
     let found = forecast(&*source.engine, &scope, setup.runtime).await;
     let (examined, mut report) = found.map_err(|error| source.unread(&error))?;
-    if (report.needs_consent.iter()).any(|finding| finding.kind() == TRUST) {
-        // The operator may have accepted a group of the role.
-        let mut connection = source.connect(setup.runtime).await?;
-        let trusted = connection.trusted_with(&setup.accepted).await;
-        let trusted = trusted.map_err(|error| source.unread(&error))?;
-        (report.needs_consent).retain(|finding| !trusted.contains(&finding.name));
-    }
     report.needs_consent.extend(of_mirrors);
     report.notes.extend(mirrors_without_triggers(setup).await?);
     // The proxy copies no rows, so it needs no change stream.

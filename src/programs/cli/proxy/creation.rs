@@ -1,8 +1,9 @@
 //! CREATE DATABASE: creates a source and its mirrors on the servers of a `--db`, and takes them over.
 //!
-//! Each copy is created under a temporary name, and gets its own name only after the proxy has recorded its
+//! Each copy is created under a temporary name, and gets its own name only after the directory has its
 //! identity. So after any failure the proxy knows which databases are its own, and removes only those.
 
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,6 @@ use pyql_agent::{DatabaseLocation, Locale, ServerDatabases};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::terminal::printable_list;
 use pyql_catalog::collation::Definition;
-use pyql_catalog::proxied::{Creation, Progress, ServerCopy, Stage};
 use pyql_catalog::{SYSTEM_NAMES, UserKind};
 use pyql_manager::admin::check_cluster_name;
 use pyql_manager::clones::CloneOrder;
@@ -21,6 +21,8 @@ use pyql_transaction::error::cancelled;
 use pyql_types::id::{ClusterId, UserId};
 
 use super::database::Database;
+use super::origin::origin;
+use super::progress::{Creation, Progress, ServerCopy};
 use super::serving::Databases;
 use super::setup::entry;
 use super::urls::Urls;
@@ -72,7 +74,7 @@ impl Databases<'_> {
         let name = &wanted.name;
         check_cluster_name(name)?;
         let _claim = self.claim(name).ok_or_else(|| exists(name))?;
-        self.free_name(name).await?;
+        let file = self.free_name(name).await?;
         self.check_supported(wanted)?;
         let template = self.served_template(wanted)?;
         let (parent, role) = self.choose_server(wanted, template.as_ref())?;
@@ -84,31 +86,31 @@ impl Databases<'_> {
         // Other statements may have created databases during the checks.
         self.check_supported(wanted)?;
         let progress = Progress {
+            file,
             name: name.clone(),
-            stage: Stage::Creating,
+            origin: origin(&self.settings.config.data),
             creation: Some(creation),
             ..Progress::default()
         };
-        self.settings.store(&progress).await?;
+        self.settings.store(&progress)?;
+        let file = progress.file.clone();
         let template = template.and_then(|template| template.cluster);
         let built = Box::pin(self.build(wanted, (parent, progress), checked, template)).await;
         match &built {
             Ok(_) => tracing::info!(database = name, role, "a database was created"),
-            Err(_) => {
-                if let Some(left) = self.settings.named(name)? {
-                    self.remove_quietly(left).await;
-                }
-            }
+            Err(_) => self.remove_quietly(Progress::read(&file)?).await,
         }
         built
     }
 
-    /// Fails with 42P04 unless the proxy can use a name.
-    async fn free_name(&self, name: &str) -> Result<()> {
-        if let Some(mut left) = self.settings.named(name)?.filter(Progress::is_unfinished) {
-            self.spare_used(&mut left).await?;
+    /// Fails with 42P04 unless the proxy can use a name. Returns the file for the database's progress.
+    async fn free_name(&self, name: &str) -> Result<PathBuf> {
+        let data = &self.settings.config.data;
+        let known = Progress::named(data, name)?;
+        let file = known.as_ref().map(|known| known.file.clone());
+        if let Some(left) = known.filter(Progress::is_unfinished) {
             let notes = self.remove_created(left, false).await?;
-            if self.settings.named(name)?.is_some() {
+            if Progress::named(data, name)?.is_some() {
                 let message = format!("an earlier database \"{name}\" is not removed yet");
                 return Err(refused(message).detail(printable_list(&notes)));
             }
@@ -123,7 +125,7 @@ impl Databases<'_> {
                 "A --db of the proxy has this name, but that database was released or is not served yet.",
             ));
         }
-        Ok(())
+        Ok(file.unwrap_or_else(|| Progress::other_file(data, name)))
     }
 
     fn check_supported(&self, wanted: &NewDatabase) -> Result<()> {
@@ -169,7 +171,7 @@ impl Databases<'_> {
             return Ok(None);
         };
         self.node.groups.parts().proxied.check_ready(found)?;
-        let progress = self.settings.of_cluster(found.id)?;
+        let progress = Progress::of_cluster(&self.settings.config.data, found.id)?;
         let missing = || unsupported(&wanted.name, "its template is on none of the servers");
         progress.map(Some).ok_or_else(missing)
     }
@@ -182,7 +184,7 @@ impl Databases<'_> {
         template: Option<&Progress>,
     ) -> Result<(&Urls, String)> {
         let settings = self.settings;
-        let current = settings.of_cluster(wanted.current)?;
+        let current = Progress::of_cluster(&settings.config.data, wanted.current)?;
         let near = template.or(current.as_ref()).map(|near| {
             let creation = near.creation.as_ref();
             creation.map_or(&near.name, |creation| &creation.parent)
@@ -220,7 +222,7 @@ impl Databases<'_> {
         let own = source.location.login()?.user.unwrap_or_default();
         let catalog = self.catalog();
         let kind = catalog.users.get(&user).map(|user| user.kind);
-        let mut siblings = self.settings.known()?;
+        let mut siblings = Progress::all(&self.settings.config.data)?;
         siblings.retain(|other| other.server == source.server());
         let mut origins = siblings.iter().filter_map(|own| own.role_origin.as_ref());
         if kind == Some(UserKind::Admin) || origins.any(|origin| role_id(origin, &own) == user) {
@@ -362,9 +364,10 @@ impl Databases<'_> {
         } = created.await.ok_or_else(cancelled)??;
 
         let urls = parent.of_created(&wanted.name, &creation);
-        let setup = Rc::new(self.settings.created_setup(&urls)?);
+        let setup = Rc::new(self.settings.created_setup(&urls, progress.file)?);
         setup.forget_agents()?;
         checks::check_unattended(&setup).await?;
+        setup.note_start()?;
         let id = setup.create(self.node, locale.map(Arc::new)).await?;
         let name = wanted.name.clone();
         self.running.borrow_mut().insert(name, setup.clone());
@@ -390,9 +393,12 @@ impl Databases<'_> {
             let services = self.node.groups.system.following();
             order.run(services, cancel, async { Ok(()) }).await?;
         }
-        setup
-            .update(|progress| progress.stage = Stage::Serving)
-            .await?;
+        setup.update(|progress| {
+            progress.creation = Some(Creation {
+                is_complete: true,
+                ..creation
+            });
+        })?;
         Ok(notices)
     }
 
@@ -417,7 +423,7 @@ impl Databases<'_> {
             creation.copies[position].identity = server.identity(&name).await?;
         }
         progress.creation = Some(creation.clone());
-        self.settings.store(progress).await?;
+        self.settings.store(progress)?;
         for (position, server) in checked.servers.iter_mut().enumerate() {
             let name = &creation.copies[position].name;
             server
@@ -457,6 +463,7 @@ fn plan(name: &str, parent: &Urls, number: u64) -> Result<Creation> {
     Ok(Creation {
         parent: parent.name.clone(),
         number: (number >> 1).cast_signed(),
+        is_complete: false,
         copies,
     })
 }

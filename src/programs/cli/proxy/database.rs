@@ -11,9 +11,8 @@ use pyql_agent::{
 };
 use pyql_base::error::{Error, Kind, Result, SqlState};
 use pyql_base::runtime::Runtime;
-use pyql_catalog::proxied::Stage;
 use pyql_catalog::server_objects::Approvals;
-use pyql_catalog::{ClusterState, DatabasePlace, ReplicaState};
+use pyql_catalog::{ClusterState, DatabasePlace};
 use pyql_endpoint::directory::keep;
 use pyql_engine::StorageError;
 use pyql_manager::joining::{Applicant, known_replica};
@@ -25,8 +24,6 @@ use pyql_types::id::ClusterId;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::setup::Setup;
-use super::urls::with_database;
-use super::writers::{WriterCheck, beside_another};
 
 /// The pause between two attempts to start the agent of a database that is down.
 const START_PAUSE: Duration = Duration::from_secs(2);
@@ -45,7 +42,6 @@ pub(super) struct Database {
     pub(super) name: String,
     approvals: Arc<Approvals>,
     agent: OnceLock<(RunningAgent, Applicant)>,
-    pub(super) writers: WriterCheck,
 }
 
 /// The part that a database has in a data cluster.
@@ -66,7 +62,6 @@ impl Database {
             engine,
             approvals: Arc::default(),
             agent: OnceLock::new(),
-            writers: WriterCheck::default(),
         })
     }
 
@@ -96,7 +91,6 @@ impl Database {
                 name: format!("{} (the tables of {})", self.name, holding.holder()),
                 approvals: self.approvals.clone(),
                 agent: OnceLock::new(),
-                writers: WriterCheck::default(),
             })
         });
         parts.collect()
@@ -171,19 +165,6 @@ impl Database {
         )
     }
 
-    /// See [`AgentOptions::created`].
-    fn created_identity(&self, setup: &Setup<'_>) -> Option<String> {
-        let creation = setup.progress().ok()?.creation?;
-        let parent = setup.settings.urls_of(&creation.parent)?;
-        let mut copies = creation.copies.into_iter();
-        let found = copies.find(|copy| {
-            let url = parent.server_of(copy);
-            let database = url.and_then(|url| Database::new(&with_database(url, &copy.name)).ok());
-            database.is_some_and(|database| database.name == self.name)
-        });
-        found?.identity
-    }
-
     /// The error with which the proxy ends if the database can never join.
     pub(super) fn cannot_join(&self, cause: &Error) -> Error {
         let message = format!("{} cannot join: {}", self.name, cause.message());
@@ -203,24 +184,37 @@ impl Database {
         let host = setup.settings.host;
         let node = setup.config;
         let runtime = setup.runtime;
-        let port_file = self.agent_directory(&node.data).join(PORT_FILE);
+        let data = self.agent_directory(&node.data);
+        let port_file = data.join(PORT_FILE);
         let last_port = std::fs::read_to_string(&port_file)
             .ok()
             .and_then(|text| text.parse::<u16>().ok());
-        let is_known = last_port.is_some() && setup.progress()?.stage == Stage::Serving;
+        let is_known = last_port.is_some() && setup.progress()?.has_served;
         let mut last_failure = String::new();
         let agent = loop {
             let port = last_port
                 .filter(|port| setup.peers.is_none() && TcpListener::bind((host, *port)).is_ok());
-            let logged = match self.writers.finds_other(self, setup).await {
-                Ok(true) => {
-                    return Err(beside_another(&format!("writes to {}", self.name)));
-                }
-                Ok(false) => self.logged_endpoint(setup, last_port.is_none()).await,
-                Err(error) => Err(error),
+            let config = |logged| Config {
+                databases: vec![DatabaseConfig {
+                    logged,
+                    ..self.location.clone().into()
+                }],
+                http: SocketAddr::new(host, port.unwrap_or(0)),
+                leadership: setup.leadership(),
+                tls: node.tls.clone(),
+                data: data.clone(),
+                login: LocalLogin::Refused,
+                // The source runs the same functions, with credentials of the same operator.
+                options: AgentOptions {
+                    trusts_functions: true,
+                    approvals: self.approvals.clone(),
+                    auth_query: setup.auth_query.clone(),
+                    ..AgentOptions::default()
+                },
+                consent: setup.accepted.clone(),
             };
-            let started = match logged {
-                Ok(logged) => RunningAgent::start(self.config(setup, port, logged), runtime).await,
+            let started = match self.logged_endpoint(setup).await {
+                Ok(logged) => RunningAgent::start(config(logged), runtime).await,
                 Err(error) => Err(error),
             };
             match started {
@@ -253,45 +247,12 @@ impl Database {
         Ok(())
     }
 
-    fn config(
-        &self,
-        setup: &Setup<'_>,
-        port: Option<u16>,
-        logged: Option<LoggedEndpoint>,
-    ) -> Config {
-        Config {
-            databases: vec![DatabaseConfig {
-                logged,
-                ..self.location.clone().into()
-            }],
-            http: SocketAddr::new(setup.settings.host, port.unwrap_or(0)),
-            leadership: setup.leadership(),
-            tls: setup.config.tls.clone(),
-            data: self.agent_directory(&setup.config.data),
-            login: LocalLogin::Refused,
-            // The source runs the same functions, with credentials of the same operator.
-            options: AgentOptions {
-                trusts_functions: true,
-                approvals: self.approvals.clone(),
-                auth_query: setup.auth_query.clone(),
-                created: self.created_identity(setup),
-                ..AgentOptions::default()
-            },
-            consent: setup.accepted.clone(),
-        }
-    }
-
     /// What the log of several proxies knows of this database, if the database has lost pyql's own
-    /// tables. It then waits until this node has the log. `is_new` says that the proxy has never seen it.
-    async fn logged_endpoint(
-        &self,
-        setup: &Setup<'_>,
-        is_new: bool,
-    ) -> Result<Option<LoggedEndpoint>> {
+    /// tables. It then waits until this node has the log.
+    async fn logged_endpoint(&self, setup: &Setup<'_>) -> Result<Option<LoggedEndpoint>> {
         let runtime = setup.runtime;
         let progress = setup.progress()?;
-        let (Some(id), Some(_), Stage::Serving) = (progress.cluster, setup.peers, progress.stage)
-        else {
+        let (Some(id), Some(_), true) = (progress.cluster, setup.peers, progress.has_served) else {
             return Ok(None);
         };
         // An error of `role` would not tell a refused login from an outage.
@@ -308,16 +269,6 @@ impl Database {
         let is_here = |place: &DatabasePlace| place.location == self.name;
         let mut replicas = state.replicas.values();
         let found = replicas.find(|replica| replica.place().is_some_and(is_here));
-        // From this machine, the URL may reach another server than from the others.
-        if let Some(replica) = found
-            && is_new
-            && state.schema.is_source(replica.endpoint)
-            && replica.state != ReplicaState::Quarantined
-        {
-            return Err(Error::unavailable(
-                "it is empty, but no other proxy has found the source empty: check that its host name means the same server on all machines",
-            ));
-        }
         Ok(found.map(|replica| LoggedEndpoint {
             uuid: replica.endpoint,
             source_of: state.schema.is_source(replica.endpoint).then_some(id),
@@ -337,7 +288,6 @@ impl Database {
     }
 
     pub(super) async fn stop_agent(&self) {
-        self.writers.end();
         if let Some((agent, _)) = self.agent.get() {
             agent.stop().await;
         }

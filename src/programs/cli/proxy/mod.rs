@@ -6,6 +6,7 @@
 mod checks;
 mod creation;
 mod database;
+mod origin;
 mod owner;
 mod peers;
 mod progress;
@@ -15,9 +16,7 @@ mod serving;
 mod setup;
 mod startup;
 mod trial;
-mod unlogged;
 mod urls;
-mod writers;
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -41,7 +40,7 @@ use super::run::{until_stopped, wait_for_signal};
 use super::secret::secret;
 use super::tls::{ClientFlags, Hangups};
 use peers::Peers;
-use progress::Records;
+use progress::Progress;
 pub(crate) use release::OfflineRelease;
 use serving::Databases;
 use setup::{OTHER_DIRECTORY, Settings, Setup, admin_name};
@@ -116,7 +115,7 @@ pub(super) struct Proxy {
     #[command(flatten)]
     trial: TrialFlags,
     #[command(flatten)]
-    consent: Overrides,
+    consent: Consent,
     /// Lets a database that was released or removed join again, or a copy replace its original. Give the code
     /// that the error message names
     #[arg(long, env = "PYQL_REJOIN", value_name = "CODE", value_delimiter = ',')]
@@ -196,14 +195,15 @@ struct TrialFlags {
 
 /// What the owner of the databases permits.
 #[derive(Args, Clone, Copy)]
-struct Overrides {
+struct Consent {
     /// Does not ask before your database begins to refuse direct writes. It does not replace --accept
     #[arg(long)]
     yes: bool,
     /// Moves a mirror's own tables aside if pyql needs their names
     #[arg(long)]
     replace: bool,
-    /// Serves from the mirrors although your database was emptied or replaced
+    /// Serves from the mirrors although your database was emptied or replaced, or from a copied directory
+    /// although a database does not answer
     #[arg(long)]
     force: bool,
 }
@@ -251,7 +251,6 @@ impl Proxy {
             rejoin: &self.rejoin,
             peers: peers.as_ref(),
             node: Default::default(),
-            records: Records::new(&config.data, &runtime),
             runtime: &runtime,
         };
         if self.trial.check {
@@ -288,12 +287,6 @@ async fn start<'a>(
     checks::refuse_old_mirrors(settings).await?;
     let lock = directory::open(&config.data, settings.runtime)?;
     config.prepare_process()?;
-    match settings.records.read_log().await {
-        // The node finds the damage too, and can then join the others anew.
-        Err(error) if settings.peers.is_some() => tracing::warn!(%error, "the log cannot be read"),
-        read => read?,
-    }
-    checks::refuse_forgotten_peers(settings).await?;
     let all = startup::find(settings).await?;
     drop(lock);
     if let Some((peers, group)) = settings.peers.zip(config.group.as_mut()) {
@@ -313,25 +306,26 @@ async fn bootstrap(
     peers: &Peers,
     password: Option<String>,
 ) -> Result<Bootstrap> {
-    let records = &first.settings.records;
-    peers::refuse_clone(records).await?;
-    let has_node = records.stopped_node().is_some();
+    let data = &first.config.data;
+    let known = Progress::all(data)?;
     let Some(password) = password else {
-        if has_node {
+        // Only a directory whose node has started has an origin.
+        let has_started = |progress: &Progress| progress.origin.is_some();
+        if has_started(&first.progress()?) || known.iter().any(has_started) {
             return Ok(Bootstrap::Nothing);
         }
         let message = "with --proxies, a new proxy needs --admin-password or --admin-password-file";
         return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
             .hint("Give all proxies the same password. They admit each other with it."));
     };
-    if records.all()?.is_empty() {
+    if known.is_empty() {
         match peers.enter(first).await? {
-            Some(_) if has_node => {
-                let data = first.config.data.display();
+            Some(_) if origin::origin(data).is_some() => {
+                let data = data.display();
                 return Err(refused(format!("{data} has a node of another cluster"))
                     .hint("To join the other proxies, give --data an empty directory."));
             }
-            Some(id) => first.adopt(id).await?,
+            Some(id) => first.adopt(id)?,
             None => return Ok(Bootstrap::Found),
         }
     }
@@ -354,15 +348,8 @@ async fn serve<'a>(
     let now: Vec<_> = admitted.now.into_iter().map(Rc::new).collect();
     let starts = now.iter().map(|setup| setup.start_agents());
     let starts: Vec<_> = starts.map(|start| start.boxed_local().shared()).collect();
-    loop {
-        let started = runtime.timeout(AGENTS_WAIT, try_join_all(starts.clone()));
-        let has_started = started.await.ok().transpose()?.is_some();
-        // No database is served while another may still turn out to have a writer.
-        let mut all = now.iter().flat_map(|setup| setup.all());
-        if has_started || !all.any(|database| database.writers.is_in_doubt()) {
-            break;
-        }
-    }
+    let started = runtime.timeout(AGENTS_WAIT, try_join_all(starts.clone()));
+    started.await.ok().transpose()?;
     let node = Node::start(config, runtime).await?;
     settings.node.get_or_init(|| node.groups.parts().clone());
     let databases = Databases::new(settings, &node, &now);

@@ -18,6 +18,7 @@ use pyql_types::id::{ClusterId, UserId};
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::progress::Progress;
 use super::refused;
 use super::setup::{OTHER_DIRECTORY, Setup, lead, show_password};
 use crate::node::random_password;
@@ -66,22 +67,20 @@ impl Setup<'_> {
         self.update(|progress| {
             progress.cluster = Some(id);
             progress.role_origin = Some(origin);
-        })
-        .await?;
+        })?;
         Ok(id)
     }
 
     /// Stores the origin of the roles, if an earlier version or another proxy has chosen it.
-    pub(super) async fn remember_role_origin(&self, node: &Node, id: ClusterId) -> Result<()> {
+    pub(super) fn remember_role_origin(&self, node: &Node, id: ClusterId) -> Result<()> {
         self.update(|progress| {
             progress.role_origin = logged_origin(node, id).or(progress.role_origin.take());
         })
-        .await
     }
 
     /// The origin that the other databases of the server have, or else a new origin.
     async fn role_origin(&self, node: &Node) -> Result<RoleOrigin> {
-        let all = self.settings.known()?;
+        let all = Progress::all(&self.config.data)?;
         let server = self.source.server();
         let catalog = node.groups.system.following().catalog();
         let mut siblings = all.iter().filter(|other| other.server == server);
@@ -101,7 +100,7 @@ impl Setup<'_> {
         }
 
         // An earlier version may have been interrupted after it had created the user.
-        let is_first = all.iter().all(|other| other.name == self.name)
+        let is_first = all.iter().all(|other| other.file == self.file)
             && catalog.clusters.values().all(|own| own.name == self.name);
         let first_owner = catalog
             .user_named(&self.user()?)

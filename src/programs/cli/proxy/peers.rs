@@ -19,10 +19,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::checks::of_another_cluster;
 use super::database::{Database, Role};
-use super::progress::Records;
 use super::refused;
 use super::setup::{Settings, Setup};
-use super::writers::beside_another;
 
 /// The timeout for another proxy, or a database, to answer.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
@@ -43,8 +41,6 @@ pub(super) struct Peers {
 /// What a node answers at `/pyql/node`.
 #[derive(Deserialize)]
 struct Greeting {
-    /// The name of the node.
-    uuid: String,
     proxy: Option<ProxyIdentity>,
 }
 
@@ -154,12 +150,18 @@ impl Peers {
     /// cluster. Returns `None` if this proxy is to found the cluster. There is no timeout, since a new
     /// start would only wait again.
     pub(super) async fn enter(&self, setup: &Setup<'_>) -> Result<Option<ClusterId>> {
+        let client =
+            plain_client(ANSWER_MAX).map_err(|error| Error::internal(error.to_string()))?;
         let mut said = String::new();
         loop {
-            let asked = self
-                .others
-                .iter()
-                .map(|address| async { Some((address.as_str(), greeting(address).await?.proxy)) });
+            let asked = self.others.iter().map(|address| async {
+                let url = format!("{}/pyql/node", with_scheme(address));
+                let answer = client.get(url).timeout(ANSWER_MAX).send().await.ok()?;
+                Some((
+                    address.as_str(),
+                    answer.json::<Greeting>().await.ok()?.proxy,
+                ))
+            });
             let answers: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
             let serving: Vec<_> = answers
                 .iter()
@@ -189,30 +191,6 @@ impl Peers {
             }
             setup.runtime.sleep(PAUSE).await;
         }
-    }
-}
-
-/// `None` unless a node answers at this REST address.
-async fn greeting(address: &str) -> Option<Greeting> {
-    let url = format!("{}/pyql/node", with_scheme(address));
-    let request = plain_client(ANSWER_MAX).ok()?.get(url);
-    let answer = request.timeout(ANSWER_MAX).send().await.ok()?;
-    answer.json().await.ok()
-}
-
-/// Fails if the node of the directory runs already, on the directory of which this is a copy. The
-/// servers cannot show that, since any of several proxies may write to them.
-pub(super) async fn refuse_clone(records: &Records<'_>) -> Result<()> {
-    let catalog = records.catalog();
-    let Some(node) = records.stopped_node().and_then(|id| catalog.nodes.get(&id)) else {
-        return Ok(());
-    };
-    match greeting(&node.address).await {
-        Some(running) if running.uuid == node.name => Err(beside_another(&format!(
-            "runs at {}, as the node of this directory",
-            node.address
-        ))),
-        _ => Ok(()),
     }
 }
 

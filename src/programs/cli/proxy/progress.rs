@@ -1,192 +1,166 @@
-//! Reads and stores the [`Progress`] of the proxy's databases.
-//!
-//! It is in the catalog. A [file](super::unlogged) has what the system log cannot take yet, and is
-//! logged as soon as that is possible.
+//! What the proxy's directory remembers of each database. It never has a URL or a password.
 
-use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::path::{Path, PathBuf};
 
-use pyql_base::error::Result;
+use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Runtime;
-use pyql_catalog::Catalog;
-use pyql_catalog::group::Format;
-use pyql_catalog::proxied::{Progress, ProxiedChange, Stage};
-use pyql_manager::GroupServices;
-use pyql_node::recover::stopped_catalog;
-use pyql_types::id::{ClusterId, NodeId};
+use pyql_catalog::ScramVerifier;
+use pyql_catalog::source::RoleOrigin;
+use pyql_endpoint::directory::{failed, keep};
+use pyql_types::id::ClusterId;
+use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::database::is_lasting;
-use super::setup::RETRY_PAUSE;
-use super::unlogged;
+/// The file of the directory's first database, and the directory with a file for each other database.
+const FIRST_FILE: &str = "proxy";
+const OTHERS_DIRECTORY: &str = "databases";
 
-/// The records of a proxy's databases, before and after its node has started.
-pub(super) struct Records<'a> {
-    data: &'a Path,
-    runtime: &'a Runtime,
-    /// The node of the directory and its catalog before the start; unset if there is no such node.
-    stopped: OnceLock<(NodeId, Arc<Catalog>)>,
-    /// The system group, once the node has caught up with it.
-    system: OnceLock<Arc<GroupServices>>,
-    /// Held while records are stored, so that a file never follows a later record into the log.
-    storing: tokio::sync::Mutex<()>,
+/// How far a database has come.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Progress {
+    #[serde(skip)]
+    pub(super) file: PathBuf,
+    /// The name of the source. It is empty if an earlier version has written the file.
+    pub(super) name: String,
+    /// The source's [server](super::database::Database::server) at the last start.
+    pub(super) server: String,
+    /// The data cluster. It is stored before any database joins.
+    pub(super) cluster: Option<ClusterId>,
+    /// Whether the data cluster has taken over the writes of the source.
+    pub(super) has_served: bool,
+    /// Whether the source was released, after which a restart does not take it back.
+    pub(super) is_released: bool,
+    /// The data cluster from which the source was released, before it has joined again.
+    pub(super) former_cluster: Option<ClusterId>,
+    /// The last password of the URL, so that a restart does not undo an ALTER USER.
+    pub(super) password: Option<ScramVerifier>,
+    /// The directory's [origin](super::origin::origin) at the last start.
+    pub(super) origin: Option<u64>,
+    /// Whether the last start had `--proxies`.
+    pub(super) has_peers: bool,
+    /// It outlasts the data cluster, so that later databases of the server get the same roles.
+    pub(super) role_origin: Option<RoleOrigin>,
+    /// Set if CREATE DATABASE has created the database, and no `--db` has named it since.
+    pub(super) creation: Option<Creation>,
 }
 
-impl<'a> Records<'a> {
-    /// Knows only the files until [`Records::read_log`] is called.
-    pub(super) fn new(data: &'a Path, runtime: &'a Runtime) -> Records<'a> {
-        Records {
-            data,
-            runtime,
-            stopped: OnceLock::new(),
-            system: OnceLock::new(),
-            storing: tokio::sync::Mutex::default(),
-        }
-    }
+/// What CREATE DATABASE has done on the servers. It is stored before each step.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Creation {
+    /// The name of the `--db` from whose URLs those of this database are derived.
+    pub(super) parent: String,
+    /// A random number for the temporary names, and for a lock in the servers.
+    pub(super) number: i64,
+    /// False until CREATE DATABASE has finished, and once DROP DATABASE has begun. The proxy removes
+    /// such a database at its next start.
+    pub(super) is_complete: bool,
+    /// The source, and then the mirrors.
+    pub(super) copies: Vec<ServerCopy>,
+}
 
-    /// Reads the log of the stopped node. The caller has locked the directory.
-    pub(super) async fn read_log(&self) -> Result<()> {
-        if let Some(stopped) = stopped_catalog(self.data, self.runtime).await? {
-            self.stopped.get_or_init(|| stopped);
-        }
-        Ok(())
-    }
+/// The source or a mirror of a created database.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct ServerCopy {
+    /// Describes the parent's mirror on whose server it is; `None` for the source.
+    pub(super) beside_mirror: Option<String>,
+    pub(super) name: String,
+    /// See [`pyql_agent::ServerDatabases::identity`]. It is stored before the database gets its name.
+    /// Without it, pyql never drops the database of that name.
+    pub(super) identity: Option<String>,
+}
 
-    /// Uses the running node from now on, once it has applied the records that its stopped log had.
-    pub(super) async fn follow(&self, system: &Arc<GroupServices>) {
-        while system.catalog().nodes.len() > 1
-            && let Err(error) = system.admin().catch_up().await
-        {
-            tracing::warn!(%error, "the proxy waits for the other nodes");
-            self.runtime.sleep(RETRY_PAUSE).await;
-        }
-        self.system.get_or_init(|| system.clone());
+impl Creation {
+    /// The name of a copy until its identity is stored. Nobody else creates a database of that name.
+    pub(super) fn temporary_name(&self, position: usize) -> String {
+        format!("pyql_creating_{:016x}_{position}", self.number)
     }
+}
 
-    /// The node that the directory has had at the start.
-    pub(super) fn stopped_node(&self) -> Option<NodeId> {
-        self.stopped.get().map(|(node, _)| *node)
-    }
-
-    /// The latest catalog that the proxy knows. It is empty in a new directory.
-    pub(super) fn catalog(&self) -> Arc<Catalog> {
-        let running = self.system.get().map(|system| system.catalog());
-        let stopped = || self.stopped.get().map(|(_, catalog)| catalog.clone());
-        running.or_else(stopped).unwrap_or_default()
-    }
-
-    /// All databases that have got further than their checks.
-    pub(super) fn all(&self) -> Result<Vec<Progress>> {
-        all(self.data, &self.catalog())
-    }
-
-    pub(super) async fn store(&self, progress: &Progress) -> Result<()> {
-        let _alone = self.storing.lock().await;
-        match self.open_log().await? {
-            Some(system) => self.log_new(system, progress.clone()).await,
-            None => unlogged::store(self.data, progress, self.runtime),
-        }
-    }
-
-    pub(super) async fn forget(&self, name: &str) -> Result<()> {
-        let _alone = self.storing.lock().await;
-        match self.open_log().await? {
-            Some(system) => {
-                self.log(system, ProxiedChange::Forget(name.to_owned()))
-                    .await
-            }
-            None => unlogged::remove(self.data, name, self.runtime),
-        }
-    }
-
-    /// Moves the files into the log. Returns `false` while a node of 0.6.0 remains, which needs them.
-    pub(super) async fn log_files(&self) -> Result<bool> {
-        let _alone = self.storing.lock().await;
-        Ok(self.open_log().await?.is_some())
-    }
-
-    /// Returns the system group if its log takes records. It then has those of all files.
-    async fn open_log(&self) -> Result<Option<&GroupServices>> {
-        let Some(system) = self.system.get() else {
-            return Ok(None);
+impl Progress {
+    /// A missing file stands for a database that has not begun.
+    pub(super) fn read(file: &Path) -> Result<Progress> {
+        let read = match std::fs::read(file) {
+            Ok(text) => serde_json::from_slice(&text).map_err(std::io::Error::from),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Progress::default()),
+            Err(error) => Err(error),
         };
-        if system.catalog().require_format(Format::V0_7).is_err() {
-            return Ok(None);
-        }
-        for progress in unlogged::read(self.data, &system.catalog())? {
-            self.log_new(system, progress).await?;
-        }
-        unlogged::remove_all(self.data, self.runtime)?;
-        Ok(Some(system))
+        Ok(Progress {
+            file: file.to_owned(),
+            ..read.map_err(|error| failed("read", file, &error))?
+        })
     }
 
-    /// Logs a record unless the catalog has it.
-    async fn log_new(&self, system: &GroupServices, progress: Progress) -> Result<()> {
-        let progress = Arc::new(progress);
-        if system.catalog().proxied.get(&progress.name) == Some(&progress) {
-            return Ok(());
-        }
-        self.log(system, ProxiedChange::Store(progress)).await
-    }
-
-    /// Waits out an election. It does no harm if a change is logged twice.
-    async fn log(&self, system: &GroupServices, change: ProxiedChange) -> Result<()> {
-        loop {
-            match system.admin().change_proxied(change.clone()).await {
-                Err(error) if !is_lasting(&error) => {
-                    tracing::warn!(%error, "the proxy waits for the other nodes");
-                    self.runtime.sleep(RETRY_PAUSE).await;
-                }
-                logged => return logged,
+    /// All databases of a directory that have got further than their checks.
+    pub(super) fn all(data: &Path) -> Result<Vec<Progress>> {
+        let others = data.join(OTHERS_DIRECTORY);
+        let mut files = Vec::new();
+        if others.exists() {
+            let unread = |error| failed("read", &others, &error);
+            for entry in std::fs::read_dir(&others).map_err(unread)? {
+                files.push(entry.map_err(unread)?.path());
             }
         }
+        // A crash can leave a temporary file.
+        files.retain(|file| file.extension().is_none());
+        files.sort();
+        files.insert(0, Progress::first_file(data));
+        let read = files.iter().map(|file| Progress::read(file));
+        let mut all = read.collect::<Result<Vec<_>>>()?;
+        all.retain(|progress| {
+            progress.cluster.or(progress.former_cluster).is_some() || progress.creation.is_some()
+        });
+        Ok(all)
     }
-}
 
-/// The databases in a catalog, with what the files of the directory add.
-pub(super) fn all(data: &Path, catalog: &Catalog) -> Result<Vec<Progress>> {
-    let mut catalog = catalog.clone();
-    for progress in unlogged::read(data, &catalog)? {
-        catalog.change_proxied(&ProxiedChange::Store(Arc::new(progress)));
+    pub(super) fn named(data: &Path, name: &str) -> Result<Option<Progress>> {
+        let mut all = Progress::all(data)?.into_iter();
+        Ok(all.find(|progress| progress.name == name))
     }
-    let records = catalog.proxied.values();
-    Ok(records.map(|progress| Progress::clone(progress)).collect())
-}
 
-/// The databases of a stopped proxy. Without a log that can be read, these are only those of its files.
-pub(super) async fn of_stopped(data: &Path, runtime: &Runtime) -> Result<Vec<Progress>> {
-    let records = Records::new(data, runtime);
-    if data.exists()
-        && let Ok(_lock) = runtime.disk().lock(data)
-        && let Err(error) = records.read_log().await
-    {
-        tracing::debug!(%error, "the proxy's log cannot be read");
+    pub(super) fn of_cluster(data: &Path, id: ClusterId) -> Result<Option<Progress>> {
+        let mut all = Progress::all(data)?.into_iter();
+        Ok(all.find(|progress| progress.cluster == Some(id)))
     }
-    records.all()
-}
 
-/// Records the release of a data cluster's source, if `catalog` is that of its stopped proxy.
-pub(super) fn note_release(
-    data: &Path,
-    catalog: &Catalog,
-    cluster: ClusterId,
-    runtime: &Runtime,
-) -> Result<()> {
-    let mut known = all(data, catalog)?.into_iter();
-    let Some(mut progress) = known.find(|progress| progress.cluster == Some(cluster)) else {
-        return Ok(());
-    };
-    progress.stage = Stage::Released;
-    unlogged::store(data, &progress, runtime)
-}
+    pub(super) fn first_file(data: &Path) -> PathBuf {
+        data.join(FIRST_FILE)
+    }
 
-/// Whether clients have used the database through a proxy.
-pub(super) fn has_served(progress: &Progress) -> bool {
-    !matches!(progress.stage, Stage::Importing | Stage::Creating)
-}
+    pub(super) fn other_file(data: &Path, name: &str) -> PathBuf {
+        data.join(OTHERS_DIRECTORY)
+            .join(format!("{:016x}", xxh3_64(name.as_bytes())))
+    }
 
-/// The value of `--rejoin` that takes a released source back. Its next data cluster has another code.
-pub(super) fn rejoin_code(progress: &Progress) -> String {
-    let id = progress.cluster.map(|id| id.0).unwrap_or_default();
-    format!("d{:08x}", xxh3_64(id.as_bytes()) as u32)
+    /// Records the release of a data cluster's source, if the directory is that of its proxy.
+    pub(super) fn note_release(data: &Path, cluster: ClusterId, runtime: &Runtime) -> Result<()> {
+        let Some(mut progress) = Progress::of_cluster(data, cluster)? else {
+            return Ok(());
+        };
+        progress.is_released = true;
+        progress.store(runtime)
+    }
+
+    /// Whether a CREATE DATABASE or DROP DATABASE has begun, and has not finished.
+    pub(super) fn is_unfinished(&self) -> bool {
+        let creation = self.creation.as_ref();
+        creation.is_some_and(|creation| !creation.is_complete)
+    }
+
+    /// The value of `--rejoin` that takes a released source back. Its next data cluster has another code.
+    pub(super) fn rejoin_code(&self) -> String {
+        let id = self.cluster.map(|id| id.0).unwrap_or_default();
+        format!("d{:08x}", xxh3_64(id.as_bytes()) as u32)
+    }
+
+    pub(super) fn store(&self, runtime: &Runtime) -> Result<()> {
+        if let Some(directory) = self.file.parent().filter(|path| !path.exists()) {
+            let disk = runtime.disk();
+            let made = disk.create_directory(directory);
+            made.and_then(|()| disk.sync_parent(directory))
+                .map_err(|error| failed("make", directory, &error))?;
+        }
+        let text = serde_json::to_vec(self).map_err(|error| Error::internal(error.to_string()))?;
+        keep(runtime, &self.file, &text)
+    }
 }

@@ -1,6 +1,4 @@
-//! Finds out which databases of a stopped proxy can be given back without losing a write.
-//!
-//! The release itself is that of a running cluster; see [`pyql_moves::leaving`].
+//! Gives the databases of a stopped proxy back, without a running node.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,24 +9,23 @@ use pyql_auth::password;
 use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Runtime;
 use pyql_base::terminal::{printable, printable_list};
-use pyql_catalog::consent::Consent;
-use pyql_catalog::proxied::{Progress, Stage};
+use pyql_catalog::consent::{Consent, flags_for};
 use pyql_catalog::{ClusterState, DatabasePlace, EngineKind, Replica, SequenceValues, User};
 use pyql_endpoint::directory::failed;
 use pyql_engine::position::LogPosition;
-use pyql_moves::leaving::{Rehearsed, leave, try_leaving};
+use pyql_engine::release::Losses;
+use pyql_moves::known_losses;
 use pyql_node::recover::{StoppedState, running_nodes, stopped_state};
 use pyql_source::shard_tables::identity;
-use pyql_source::standing::{Standing, is_edited, sequences_at_release};
+use pyql_source::standing::{Standing, sequences_at_release};
 use pyql_types::id::ClusterId;
 use tempfile::TempDir;
 use uuid::Uuid;
 
 use super::database::{Database, Role};
-use super::progress;
+use super::progress::Progress;
 use super::urls::Urls;
 use super::{refused, summarize};
-use crate::offline_exit::{Ending, OfflineDatabase, OfflineExit};
 use crate::release::print_notes_without_log;
 use crate::run::{print, print_notes};
 
@@ -55,10 +52,31 @@ struct Offline {
 /// A mirror that has no write which the source lacks. No other agent can write to it.
 struct CheckedMirror<'a> {
     database: &'a Database,
-    agent: Offline,
+    /// `None` if the first copy has not committed, so that the database has only its endpoint id.
+    agent: Option<Offline>,
     endpoint: Option<Uuid>,
-    /// The end of a sentence about the mirror's release, which says what rows it lacks.
-    lag: &'static str,
+    is_behind: bool,
+}
+
+impl CheckedMirror<'_> {
+    /// The end of a sentence about the mirror's release.
+    fn lag(&self) -> &'static str {
+        match self.agent {
+            None => ", but has not got the tables",
+            Some(_) if self.is_behind => ", but lacks the last writes",
+            Some(_) => "",
+        }
+    }
+
+    async fn release(&self, values: &SequenceValues, runtime: &Runtime) -> Result<Losses> {
+        if let Some(agent) = &self.agent {
+            return agent.replica.release_without_trace(values).await;
+        }
+        let mut connection = self.database.connect(runtime).await?;
+        let forgotten = connection.forget_identity().await;
+        forgotten.map_err(|error| self.database.unread(&error))?;
+        Ok(Losses::default())
+    }
 }
 
 /// A release of databases whose proxy or agents are stopped.
@@ -71,7 +89,7 @@ pub(crate) struct OfflineRelease<'a> {
     pub(crate) data: Option<&'a Path>,
     /// Whether the owner accepts that writes may be lost.
     pub(crate) force: bool,
-    /// What the owner accepts that a mirror lacks, if no released source has it.
+    /// What the owner accepts that a mirror lacks, if it is released without its source.
     pub(crate) consent: Consent,
     /// Whether only the checks are made.
     pub(crate) is_dry_run: bool,
@@ -84,18 +102,14 @@ impl OfflineRelease<'_> {
     pub(crate) async fn run(&self) -> Result<()> {
         let mut all = Urls::group(self.sources, self.mirrors)?;
         // An unreadable directory becomes a risk of each release.
-        let known = match self.data {
-            Some(data) => progress::of_stopped(data, self.runtime)
-                .await
-                .unwrap_or_default(),
-            None => Vec::new(),
-        };
+        let known = self.data.and_then(|data| Progress::all(data).ok());
         let mut created = Vec::new();
-        for progress in &known {
+        for progress in known.iter().flatten() {
             let given = |name: &String| all.iter().find(|urls| urls.name == *name);
             if let Some(creation) = &progress.creation
                 && let Some(parent) = given(&creation.parent)
-                && progress.stage == Stage::Serving
+                && creation.is_complete
+                && !progress.is_released
                 && given(&progress.name).is_none()
             {
                 created.push(parent.of_created(&progress.name, creation));
@@ -106,8 +120,27 @@ impl OfflineRelease<'_> {
         for urls in &all {
             outcomes.push((urls.name.clone(), self.release_parts(urls).await));
         }
-        print_unnamed(known, &all);
+        self.print_unnamed(&all);
         summarize("these databases were not released", outcomes)
+    }
+
+    /// Names the other databases of the proxy, which stay fenced.
+    fn print_unnamed(&self, named: &[Urls]) {
+        let known = self.data.and_then(|data| Progress::all(data).ok());
+        let mut known = known.unwrap_or_default();
+        known.retain(|progress| {
+            progress.has_served
+                && !progress.is_released
+                && !progress.name.is_empty()
+                && named.iter().all(|urls| urls.name != progress.name)
+        });
+        let names: Vec<_> = known.iter().map(|own| own.name.as_str()).collect();
+        if !names.is_empty() {
+            print_notes(&[format!(
+                "these databases still belong to the proxy, and refuse direct writes: {}",
+                names.join(", ")
+            )]);
+        }
     }
 
     async fn release_parts(&self, urls: &Urls) -> Result<()> {
@@ -171,19 +204,18 @@ impl OfflineRelease<'_> {
             ),
             (Role::Source(standing), _) | (_, Some(standing)) => {
                 checked = check_mirrors(standing, mirrors, &mut risks, runtime).await;
-                if !checked.is_empty() && has_direct_writes(source, &role, runtime).await? {
-                    for mirror in checked.iter_mut().filter(|mirror| mirror.lag.is_empty()) {
-                        mirror.lag = ", but lacks what was written directly to the source";
-                    }
-                }
                 risks.extend(data.and_then(|data| check_log(standing, data, log.as_ref())));
                 risks.extend(log.as_ref().and_then(check_prepared));
             }
         }
         self.accept(source, &risks)?;
 
-        let released = self.leave(source, &checked, state).await?;
-        if !self.is_dry_run {
+        let losses = self.check_losses(source, &role, state).await?;
+        if self.is_dry_run {
+            print_dry_run((source, &losses), &checked, role.cluster()).await;
+        } else {
+            let logged = state.map(|state| state.sequence_values.clone());
+            release_all(source, &checked, &logged.unwrap_or_default(), runtime).await?;
             let goes_on = matches!(role, Role::Source(_))
                 && checked.is_empty()
                 && state.is_some_and(|state| has_only_mirrors(state));
@@ -191,8 +223,7 @@ impl OfflineRelease<'_> {
                 && is_original
                 && !goes_on
             {
-                let catalog = log.as_ref().map(|log| log.catalog.clone());
-                progress::note_release(data, &catalog.unwrap_or_default(), cluster, runtime)?;
+                Progress::note_release(data, cluster, runtime)?;
             }
         }
         if checked.len() < mirrors.len() {
@@ -201,7 +232,7 @@ impl OfflineRelease<'_> {
         if successor.is_some() && state.is_some_and(|state| state.schema.source.is_some()) {
             print(FORMER_SOURCE);
         }
-        print_only_in_pyql(source, &role, &released, log.as_ref())?;
+        print_only_in_pyql(source, &role, &checked, log.as_ref())?;
         print_other_databases(data.zip(log.as_ref()), role.cluster());
         if self.is_dry_run {
             print("This was a dry run. Nothing was changed.\n");
@@ -209,59 +240,37 @@ impl OfflineRelease<'_> {
         Ok(())
     }
 
-    /// Releases a source, or the mirror in its place, and then the other mirrors.
-    async fn leave(
+    /// If the database is a mirror, returns what its tables would lack. Fails if the owner has not accepted
+    /// all losses. `--force` accepts them, and the release itself then names them.
+    async fn check_losses(
         &self,
-        first: &Database,
-        mirrors: &[CheckedMirror<'_>],
+        database: &Database,
+        role: &Role,
         state: Option<&Arc<ClusterState>>,
-    ) -> Result<Vec<Rehearsed>> {
-        let logged = state.map(|state| state.sequence_values.clone());
-        let logged = logged.unwrap_or_default();
-        // The source may know later positions than a mirror.
-        let mut values: SequenceValues = logged.clone();
-        if !mirrors.is_empty() {
-            let mut connection = first.connect(self.runtime).await?;
-            let known = sequences_at_release(&mut *connection, &logged).await;
-            let known = known.map_err(|error| first.unread(&error))?;
-            values.extend(known.iter().map(|(id, value)| (*id, *value)));
-        }
-        let agent = Offline::open(first, self.runtime).await?;
-        let name = &first.name;
-        let mut databases = vec![OfflineDatabase {
-            agent: agent.replica.clone(),
-            ending: Ending::WithoutTrace(logged),
-            success: format!("{name} was released, and accepts direct writes."),
-            advice: format!(
-                "{name} may accept direct writes already. End the transactions that use its tables, such as a dump, and repeat this command."
-            ),
-        }];
-        for mirror in mirrors {
-            let name = &mirror.database.name;
-            databases.push(OfflineDatabase {
-                agent: mirror.agent.replica.clone(),
-                ending: Ending::WithoutTrace(values.clone()),
-                success: format!("{name} is now an ordinary database{}.", mirror.lag),
-                advice: format!("Release {name} by itself, with --db and --force."),
-            });
-        }
-        let mut exit = OfflineExit::new(databases, !self.force || self.is_dry_run);
-        let consent = if self.force {
-            Consent::to_any_release()
-        } else {
-            self.consent.clone()
+    ) -> Result<Losses> {
+        let (Role::Mirror(cluster), true) = (role, !self.force || self.is_dry_run) else {
+            return Ok(Losses::default());
         };
-        if !self.is_dry_run {
-            leave(&mut exit, &consent).await?;
-            return Ok(exit.released);
+        let agent = Offline::open(database, self.runtime).await?;
+        let rehearsed = agent.rehearse(database, *cluster).await;
+        agent.replica.close().await;
+        let losses = rehearsed?;
+        let known = state.map(|state| known_losses(&state.schema, database.engine.engine()));
+        let findings = [known.unwrap_or_default().findings, losses.findings.clone()].concat();
+        let missing = self.consent.missing(findings);
+        if missing.is_empty() || self.force {
+            return Ok(losses);
         }
-        let rehearsed = try_leaving(&mut exit, &consent).await?;
-        let lags = std::iter::once("").chain(mirrors.iter().map(|mirror| mirror.lag));
-        for (database, lag) in rehearsed.iter().zip(lags) {
-            print(&format!("{} would be released{lag}.\n", database.name));
-            print_notes(&database.notes());
-        }
-        Ok(rehearsed)
+        let lines: Vec<_> = missing
+            .iter()
+            .map(|own| printable(&own.to_string()))
+            .collect();
+        let error = refused(format!(
+            "{} was not released, because it would lack something",
+            database.name
+        ));
+        let hint = format!("To accept that, add: {}", flags_for(&missing));
+        Err(error.detail(lines.join("\n")).hint(hint))
     }
 
     fn missing_directory(&self) -> Option<String> {
@@ -314,20 +323,6 @@ impl OfflineRelease<'_> {
             print(&format!("Warning: {}\n", printable(risk)));
         }
         Ok(())
-    }
-}
-
-/// Names the other databases of the proxy, which stay fenced.
-fn print_unnamed(mut known: Vec<Progress>, named: &[Urls]) {
-    known.retain(|progress| {
-        progress.stage == Stage::Serving && named.iter().all(|urls| urls.name != progress.name)
-    });
-    let names: Vec<_> = known.iter().map(|own| own.name.as_str()).collect();
-    if !names.is_empty() {
-        print_notes(&[format!(
-            "these databases still belong to the proxy, and refuse direct writes: {}",
-            names.join(", ")
-        )]);
     }
 }
 
@@ -389,17 +384,6 @@ async fn is_source_of(
     let location = database.engine.source().location();
     let run = database.instance(runtime).await;
     places.is_empty() || places.iter().any(|place| is_at(place, &location, run))
-}
-
-/// Whether another program has written to a source past its write fence.
-async fn has_direct_writes(database: &Database, role: &Role, runtime: &Runtime) -> Result<bool> {
-    // A release that has begun may have dropped the table that tells.
-    if !matches!(role, Role::Source(standing) if !standing.is_leaving) {
-        return Ok(false);
-    }
-    let mut connection = database.connect(runtime).await?;
-    let is_edited = is_edited(&mut *connection).await;
-    is_edited.map_err(|error| database.unread(&error))
 }
 
 /// Whether mirrors serve in the place of a source that is out of sync.
@@ -487,11 +471,42 @@ fn check_log(standing: &Standing, data: &Path, log: Option<&StoppedState>) -> Op
     }
 }
 
+/// `source` may be a mirror, and then comes with what it would lack.
+async fn print_dry_run(
+    (source, losses): (&Database, &Losses),
+    mirrors: &[CheckedMirror<'_>],
+    cluster: Option<ClusterId>,
+) {
+    print(&format!("{} would be released.\n", source.name));
+    print_losses(source, losses);
+    for mirror in mirrors {
+        let name = &mirror.database.name;
+        let rehearsed = match mirror.agent.as_ref().zip(cluster) {
+            Some((agent, cluster)) => agent.rehearse(mirror.database, cluster).await,
+            None => Ok(Losses::default()),
+        };
+        match rehearsed {
+            Ok(losses) => {
+                print(&format!("{name} would be released{}.\n", mirror.lag()));
+                print_losses(mirror.database, &losses);
+            }
+            Err(error) => print(&format!("Warning: {}.\n", printable(error.message()))),
+        }
+    }
+}
+
+fn print_losses(mirror: &Database, losses: &Losses) {
+    let lines = losses
+        .lines()
+        .map(|line| format!("in {}, {line}", mirror.name));
+    print_notes(&lines.collect::<Vec<_>>());
+}
+
 /// Prints what the released databases do not get.
 fn print_only_in_pyql(
     source: &Database,
     role: &Role,
-    released: &[Rehearsed],
+    mirrors: &[CheckedMirror<'_>],
     log: Option<&StoppedState>,
 ) -> Result<()> {
     let Some((catalog, state)) = log.and_then(|log| Some((&log.catalog, log.cluster.as_ref()?)))
@@ -510,12 +525,18 @@ fn print_only_in_pyql(
         Role::Source(_) => schema.source.as_deref(),
         Role::Mirror(_) | Role::Free => None,
     };
-    let roles = Rehearsed::roles(released);
-    let mut notes = catalog.only_in_pyql(state.id, schema, imported, &roles, has_password);
+    let mut notes = catalog.only_in_pyql(state.id, schema, imported, has_password);
     if let Some(imported) = imported
         && source.engine.engine() == EngineKind::Sqlite
     {
         notes.extend(pyql_moves::differences_in_sqlite(schema, imported.database));
+    }
+    let mut all: Vec<_> = mirrors.iter().map(|mirror| mirror.database).collect();
+    all.extend(matches!(role, Role::Mirror(_)).then_some(source));
+    for mirror in all {
+        let losses = known_losses(schema, mirror.engine.engine());
+        let name = &mirror.name;
+        notes.extend(losses.lines().map(|line| format!("in {name}, {line}")));
     }
     print_notes(&notes);
     Ok(())
@@ -533,8 +554,10 @@ fn print_other_databases(directory: Option<(&Path, &StoppedState)>, released: Op
         return;
     };
     // The databases of the proxy have their rows on a server.
-    let known = progress::all(data, &log.catalog).unwrap_or_default();
-    let proxied = known.iter().map(|progress| progress.cluster);
+    let known = Progress::all(data).unwrap_or_default();
+    let proxied = known
+        .iter()
+        .flat_map(|own| [own.cluster, own.former_cluster]);
     let safe: Vec<_> = proxied.chain([released]).flatten().collect();
     let clusters = log.catalog.clusters.values();
     let others = clusters.filter(|cluster| !safe.contains(&cluster.id));
@@ -547,6 +570,56 @@ fn print_other_databases(directory: Option<(&Path, &StoppedState)>, released: Op
             data = data.display()
         ));
     }
+}
+
+async fn release_all(
+    source: &Database,
+    checked: &[CheckedMirror<'_>],
+    logged: &SequenceValues,
+    runtime: &Runtime,
+) -> Result<()> {
+    // The source may know later positions than a mirror.
+    let mut values = logged.clone();
+    if !checked.is_empty() {
+        let unread = |error| source.unread(&error);
+        let mut connection = source.connect(runtime).await?;
+        let known = sequences_at_release(&mut *connection, logged).await;
+        values.extend(
+            known
+                .map_err(unread)?
+                .iter()
+                .map(|(id, value)| (*id, *value)),
+        );
+    }
+    let losses = Offline::open(source, runtime)
+        .await?
+        .replica
+        .release_without_trace(logged)
+        .await
+        .map_err(|error| {
+            error.hint(format!(
+                "{} may accept direct writes already. End the transactions that use its tables, such as a dump, and repeat this command.",
+                source.name
+            ))
+        })?;
+    print(&format!(
+        "{} was released, and accepts direct writes.\n",
+        source.name
+    ));
+    print_losses(source, &losses);
+    for mirror in checked {
+        let name = &mirror.database.name;
+        let released = mirror.release(&values, runtime).await;
+        let losses = released.map_err(|error| {
+            error.hint(format!("Release {name} by itself, with --db and --force."))
+        })?;
+        print(&format!(
+            "{name} is now an ordinary database{}.\n",
+            mirror.lag()
+        ));
+        print_losses(mirror.database, &losses);
+    }
+    Ok(())
 }
 
 /// Fails if an interrupted release has left a mirror behind.
@@ -562,7 +635,7 @@ async fn refuse_fenced(mirrors: &[Database], runtime: &Runtime) -> Result<()> {
     Ok(())
 }
 
-async fn has_writer(source: &Database, runtime: &Runtime) -> Result<bool> {
+pub(super) async fn has_writer(source: &Database, runtime: &Runtime) -> Result<bool> {
     let unread = |error| source.unread(&error);
     let mut connection = source.connect(runtime).await?;
     for _ in 0..WRITER_LOOKS {
@@ -626,12 +699,8 @@ async fn check_mirror<'a>(
     let endpoint = identity(&mut *connection, database.shard).await;
     let endpoint = endpoint.map_err(|error| database.unread(&error))?;
     let mut listed = standing.replicas.iter().flatten();
-    let (agent, lag) = match role.cluster() {
-        None if listed.any(|(listed, _)| Some(*listed) == endpoint) => {
-            // The first copy has not committed, so the database has only its endpoint id.
-            let agent = Offline::open(database, runtime).await?;
-            (agent, ", but has not got the tables")
-        }
+    let (agent, is_behind) = match role.cluster() {
+        None if listed.any(|(listed, _)| Some(*listed) == endpoint) => (None, true),
         Some(cluster) if cluster == standing.cluster => {
             let agent = Offline::open(database, runtime).await?;
             let found = agent.position(database, cluster).await?;
@@ -641,12 +710,7 @@ async fn check_mirror<'a>(
             if differs && found.applied >= own.applied {
                 return Err(refused(format!("{name} is ahead of it")));
             }
-            let lag = if differs {
-                ", but lacks the last writes"
-            } else {
-                ""
-            };
-            (agent, lag)
+            (Some(agent), differs)
         }
         _ => return Ok(None),
     };
@@ -654,7 +718,7 @@ async fn check_mirror<'a>(
         database,
         agent,
         endpoint,
-        lag,
+        is_behind,
     }))
 }
 
@@ -668,6 +732,12 @@ impl Offline {
             checksum: found.checksum,
             ..LogPosition::default()
         })
+    }
+
+    async fn rehearse(&self, mirror: &Database, cluster: ClusterId) -> Result<Losses> {
+        let rehearsed = self.replica.rehearse_release(cluster).await;
+        let name = &mirror.name;
+        rehearsed.map_err(|fault| refused(format!("the release of {name} would fail: {fault}")))
     }
 
     async fn open(database: &Database, runtime: &Runtime) -> Result<Offline> {

@@ -10,13 +10,15 @@ use pyql_agent::{DatabaseLocation, ServerDatabases};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::ClusterState;
-use pyql_catalog::proxied::{Creation, Progress, Stage};
+use pyql_catalog::consent::Consent;
 use pyql_catalog::source::Phase;
-use pyql_manager::dropping::with_way_out;
+use pyql_manager::source::{Order, ReleaseOptions};
 use pyql_types::id::{ClusterId, UserId};
 
 use super::checks::SOURCE_WAIT;
-use super::database::{Database, Role};
+use super::database::Database;
+use super::origin::is_copied;
+use super::progress::{Creation, Progress};
 use super::refused;
 use super::serving::Databases;
 use super::setup::{entry, lead};
@@ -49,7 +51,7 @@ impl Databases<'_> {
                 "the database was just dropped",
             )
         };
-        let progress = self.settings.of_cluster(id)?;
+        let progress = Progress::of_cluster(&self.settings.config.data, id)?;
         let mut progress = progress.ok_or_else(gone)?;
         let name = progress.name.clone();
         let _claim = self.claim(&name).ok_or_else(|| {
@@ -83,14 +85,29 @@ impl Databases<'_> {
 
     async fn release(&self, name: &str, id: ClusterId) -> Result<Vec<String>> {
         let shown = self.catalog().unambiguous_name(&*entry(self.node, id)?);
-        lead(self.node, id).await?;
-        let node = &self.node.groups.node_services;
-        let released = node.release_and_drop(id).await;
-        let released = released.map_err(|error| with_way_out(error, &shown))?;
-        let mut notes = released.ok_or_else(|| not_served(name))?;
+        let order = Order::ReleaseAll(ReleaseOptions {
+            is_dry_run: false,
+            force: false,
+            consent: Consent::default(),
+            drops_database: true,
+        });
+        let services = lead(self.node, id).await?;
+        let manager = services.manager()?;
+        // The release drops the data cluster, and must still be answered.
+        let kept = (
+            manager.cluster.replicas.hold(),
+            services.group.pin_leadership(),
+        );
+        let released = manager.source.order(order).await;
+        drop(kept);
+        let mut notes = released.map_err(|error| {
+            error.hint(format!(
+                "DROP DATABASE releases a database that was not created through pyql. For more options, run: pyql release --database {shown} --drop-database"
+            ))
+        })?;
         self.retire(name, id).await?;
         notes.insert(0, format!(
-            "database \"{name}\" was not created through pyql, so it was released and not dropped: your server keeps all its data"
+            "database \"{name}\" was not created through pyql, so it was released and not dropped: your server keeps all its data, and accepts direct writes"
         ));
         Ok(notes)
     }
@@ -166,30 +183,28 @@ impl Databases<'_> {
     }
 
     /// Removes whatever CREATE DATABASE has made, and returns notes on what stays. It can be repeated
-    /// after any failure, because the proxy forgets the database last.
+    /// after any failure, because the directory forgets the database last.
     pub(super) async fn remove_created(
         &self,
         mut progress: Progress,
         force: bool,
     ) -> Result<Vec<String>> {
-        let Some(creation) = progress.creation.clone() else {
+        let Some(creation) = progress.creation.as_mut() else {
             return Ok(Vec::new());
         };
-        let was_complete = !progress.is_unfinished();
+        let was_complete = std::mem::take(&mut creation.is_complete);
+        let creation = creation.clone();
         let parent = self.parent_of(&creation)?;
-        progress.stage = Stage::Dropping;
-        self.settings.store(&progress).await?;
+        self.settings.store(&progress)?;
 
         // The id is stored only after the data cluster exists. No other can have taken its name.
         let catalog = self.catalog();
         let mut clusters = catalog.clusters.values();
         let named = clusters.find(|own| own.name == progress.name && own.joined.is_empty());
         let id = progress.cluster.or(named.map(|cluster| cluster.id));
-        let releases = id.map(|id| self.node.groups.node_services.release_created(id));
         self.end_cluster(&progress.name, id).await?;
-        drop(releases);
         let urls = parent.of_created(&progress.name, &creation);
-        let setup = self.settings.created_setup(&urls)?;
+        let setup = self.settings.created_setup(&urls, progress.file.clone())?;
         setup.forget_agents()?;
 
         let mut notes = Vec::new();
@@ -218,7 +233,7 @@ impl Databases<'_> {
             }
         }
         if is_removed {
-            self.settings.forget(&progress).await?;
+            self.settings.forget(&progress)?;
         }
         Ok(notes)
     }
@@ -234,64 +249,26 @@ impl Databases<'_> {
 
     /// Finishes the statements that the end of an earlier process has interrupted.
     pub(super) async fn remove_unfinished(&self) -> Result<()> {
-        let mut all = self.settings.known()?;
+        let data = &self.settings.config.data;
+        let mut all = Progress::all(data)?;
         all.retain(Progress::is_unfinished);
-        let removals = all.into_iter().filter_map(|mut progress| {
+        // The original directory may have finished a CREATE DATABASE after it was copied.
+        for progress in all.iter_mut().filter(|own| is_copied(own, data)) {
+            tracing::warn!(
+                database = progress.name,
+                "the directory was copied during a CREATE DATABASE or DROP DATABASE, so that database stays on its servers: drop it directly, or run `pyql release --force --db URL`"
+            );
+            let copies = progress.creation.iter_mut().flat_map(|own| &mut own.copies);
+            copies.for_each(|copy| copy.identity = None);
+        }
+        let removals = all.into_iter().filter_map(|progress| {
             let claim = self.claim(&progress.name)?;
             Some(async move {
-                match Box::pin(self.spare_used(&mut progress)).await {
-                    Ok(()) => Box::pin(self.remove_quietly(progress)).await,
-                    Err(error) => {
-                        let database = progress.name;
-                        let reason = explained(&error);
-                        tracing::warn!(database, reason, "a database is not removed completely");
-                    }
-                }
+                Box::pin(self.remove_quietly(progress)).await;
                 drop(claim);
             })
         });
         join_all(removals).await;
-        Ok(())
-    }
-
-    /// Forgets the identities of a database whose CREATE DATABASE has not finished, if its source has
-    /// writes that the log lacks. The directory then is a copy, whose original has gone on.
-    pub(super) async fn spare_used(&self, progress: &mut Progress) -> Result<()> {
-        let (Stage::Creating, Some(creation)) = (progress.stage, &mut progress.creation) else {
-            return Ok(());
-        };
-        let url = &self.parent_of(creation)?.source;
-        let copy = &creation.copies[0];
-        if copy.identity.is_none()
-            || self
-                .connect(url, creation)
-                .await?
-                .identity(&copy.name)
-                .await?
-                != copy.identity
-        {
-            return Ok(());
-        }
-        let source = Database::new(&with_database(url, &copy.name))?;
-        let Role::Source(standing) = source.role(self.settings.runtime).await? else {
-            return Ok(());
-        };
-        if self.catalog().clusters.contains_key(&standing.cluster) {
-            let services = lead(self.node, standing.cluster).await?;
-            let cluster = &services.manager()?.cluster;
-            let position = standing.position.unwrap_or_default();
-            if position.applied <= cluster.log.found_end()
-                && position.schema <= cluster.schema_version()?
-            {
-                return Ok(());
-            }
-        }
-        tracing::warn!(
-            database = progress.name,
-            "the directory was copied during a CREATE DATABASE, so that database stays on its servers: drop it directly, or run `pyql release --force --db URL`"
-        );
-        let copies = creation.copies.iter_mut();
-        copies.for_each(|copy| copy.identity = None);
         Ok(())
     }
 
@@ -343,29 +320,26 @@ impl Databases<'_> {
 
     /// Drops the data cluster that a release without the node has left in the log.
     pub(super) async fn drop_released(&self, progress: &Progress) -> Result<()> {
-        let (Stage::Released, Some(id)) = (progress.stage, progress.cluster) else {
-            return Ok(());
-        };
-        self.drop_cluster(id).await?;
-        if progress.creation.is_some() {
-            self.settings.forget(progress).await?;
+        if let Some(former) = progress.former_cluster {
+            self.drop_cluster(former).await?;
         }
-        Ok(())
+        match progress.cluster {
+            Some(id) if progress.is_released => self.retire(&progress.name, id).await,
+            _ => Ok(()),
+        }
     }
 
     /// Ends a database that stays on its servers, and makes sure that a restart does not take it back.
     async fn retire(&self, name: &str, id: ClusterId) -> Result<()> {
         self.end_cluster(name, Some(id)).await?;
-        let Some(mut progress) = self.settings.of_cluster(id)? else {
-            // Another proxy has let the database join again.
-            self.node.groups.parts().proxied.remove(name);
+        let Some(mut progress) = Progress::of_cluster(&self.settings.config.data, id)? else {
             return Ok(());
         };
         if progress.creation.is_some() {
-            return self.settings.forget(&progress).await;
+            return self.settings.forget(&progress);
         }
-        progress.stage = Stage::Released;
-        self.settings.store(&progress).await?;
+        progress.is_released = true;
+        self.settings.store(&progress)?;
         if self.node.groups.parts().proxy_identity.lock().is_some() {
             self.settings.admit_proxies()?;
         }

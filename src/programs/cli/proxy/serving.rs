@@ -14,7 +14,6 @@ use futures::future::{LocalBoxFuture, Shared, join_all};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use pyql_base::error::{Error, Result};
-use pyql_catalog::proxied::Stage;
 use pyql_catalog::source::Phase;
 use pyql_catalog::{Catalog, Replica};
 use pyql_manager::proxied::{DatabaseOrder, ProxiedDatabase};
@@ -24,7 +23,7 @@ use pyql_types::id::ClusterId;
 use super::checks::{self, SOURCE_WAIT};
 use super::database::is_lasting;
 use super::owner::is_created_here;
-use super::progress::has_served;
+use super::progress::Progress;
 use super::refused;
 use super::setup::{RETRY_PAUSE, Settings, Setup, admin_name, entry, show_password};
 use crate::explained;
@@ -112,7 +111,6 @@ impl<'a> Databases<'a> {
         tasks.push(greeting.boxed_local());
         tasks.push(self.remove_unfinished().boxed_local());
         tasks.push(self.keep_retiring().boxed_local());
-        tasks.push(self.log_files_after_upgrade().boxed_local());
 
         let orders = self.node.groups.parts().proxied.take_orders();
         let mut orders = orders.ok_or_else(|| Error::internal("the proxy runs twice"))?;
@@ -164,17 +162,18 @@ impl<'a> Databases<'a> {
         let node = self.node;
         let parts = node.groups.parts();
         let runtime = self.settings.runtime;
-        let known = self.settings.known()?;
+        for setup in now {
+            setup.note_start()?;
+        }
+        let known = Progress::all(&self.settings.config.data)?;
         for urls in self.settings.given {
             parts.proxied.set(&urls.name, ProxiedDatabase::default());
         }
         for progress in &known {
             self.settings.register(progress);
         }
-        let is_first_start = !known.iter().any(has_served);
-        parts
-            .is_taking_over
-            .store(is_first_start, Ordering::Relaxed);
+        let has_served = known.iter().any(|progress| progress.has_served);
+        parts.is_taking_over.store(!has_served, Ordering::Relaxed);
 
         node.groups.system.leader().await;
         // A follower may not have applied the system log yet.
@@ -182,14 +181,11 @@ impl<'a> Databases<'a> {
             tracing::warn!(%error, "the proxy waits for the other nodes");
             runtime.sleep(RETRY_PAUSE).await;
         }
-        let records = &self.settings.records;
-        records.follow(node.groups.system.following()).await;
-        records.log_files().await?;
-        for progress in &records.all()? {
+        for progress in &known {
             self.drop_released(progress).await?;
         }
 
-        if is_first_start && let Some(first) = now.first() {
+        if !has_served && let Some(first) = now.first() {
             let admin = admin_name(&first.source)?;
             if let Some(password) = first_admin(node, runtime, admin, admin_password).await? {
                 show_password(admin, &password);
@@ -197,19 +193,9 @@ impl<'a> Databases<'a> {
         }
         // In the order of the flags, so that the user of the first server keeps its name.
         for setup in now {
-            if has_served(&setup.progress()?) {
-                setup.update(|_| {}).await?;
-            } else {
+            if !setup.progress()?.has_served {
                 setup.create(node, None).await?;
             }
-        }
-        Ok(())
-    }
-
-    /// Moves the files of 0.6.0 into the log, once no node can go back to that version.
-    async fn log_files_after_upgrade(&self) -> Result<()> {
-        while !self.settings.records.log_files().await? {
-            self.settings.runtime.sleep(LATE_PAUSE).await;
         }
         Ok(())
     }
@@ -249,7 +235,7 @@ impl<'a> Databases<'a> {
         let id = progress.cluster;
         let id = id.ok_or_else(|| Error::internal("the source has no pyql database"))?;
         entry(node, id)?;
-        if progress.stage == Stage::Importing {
+        if !progress.has_served {
             let _turn = setup
                 .runtime
                 .timeout(TURN_MAX, self.import_turn.lock())
@@ -317,12 +303,14 @@ impl<'a> Databases<'a> {
                     "another proxy has a database of this name, and does not serve it from this URL yet",
                 ));
             }
-            return setup.adopt(id).await;
+            setup.adopt(id)?;
+            return setup.note_start();
         }
         for database in setup.all() {
             database.probe(SOURCE_WAIT, setup.runtime).await?;
         }
         checks::before_start(setup).await?;
+        setup.note_start()?;
         setup.create(self.node, None).await.map(drop)
     }
 

@@ -2,6 +2,7 @@
 //! continues where an earlier one was interrupted.
 
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -14,7 +15,6 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_base::terminal::printable_list;
 use pyql_catalog::consent;
-use pyql_catalog::proxied::{Progress, Stage};
 use pyql_catalog::server_objects::Approvals;
 use pyql_catalog::source::Phase;
 use pyql_catalog::{Cluster, ClusterState, EngineKind, ReplicaLocation, UserKind};
@@ -33,10 +33,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::checks::{native_obstacle, of_another_cluster};
 use super::database::{Database, is_lasting};
+use super::origin::origin;
 use super::peers::{Peers, servers_hash};
-use super::progress::{Records, rejoin_code};
+use super::progress::Progress;
 use super::urls::Urls;
-use super::{Overrides, refused};
+use super::{Consent, refused};
 use crate::agent::encoded;
 use crate::explained;
 use crate::node::ADMIN;
@@ -71,7 +72,7 @@ pub(super) struct Settings<'a> {
     pub(super) config: &'a NodeConfig,
     /// The address on which the agents listen.
     pub(super) host: IpAddr,
-    pub(super) consent: Overrides,
+    pub(super) consent: Consent,
     pub(super) accepted: consent::Consent,
     pub(super) approvals: Arc<Approvals>,
     pub(super) auth_query: Option<&'a str>,
@@ -80,7 +81,6 @@ pub(super) struct Settings<'a> {
     pub(super) peers: Option<&'a Peers>,
     /// Set once the node has started.
     pub(super) node: Arc<OnceLock<Arc<NodeParts>>>,
-    pub(super) records: Records<'a>,
     pub(super) runtime: &'a Runtime,
 }
 
@@ -91,8 +91,10 @@ pub(super) struct Setup<'a> {
     pub(super) name: String,
     pub(super) source: Database,
     pub(super) mirrors: Vec<Database>,
+    /// The file with the [`Progress`].
+    pub(super) file: PathBuf,
     pub(super) config: &'a NodeConfig,
-    pub(super) consent: Overrides,
+    pub(super) consent: Consent,
     pub(super) auth_query: Option<AuthQuery>,
     /// Whether the owner's password follows the server's password, and not the URL's.
     pub(super) follows_own_password: bool,
@@ -107,7 +109,7 @@ pub(super) struct Setup<'a> {
 }
 
 impl<'a> Settings<'a> {
-    pub(super) fn setup(&'a self, urls: &Urls) -> Result<Setup<'a>> {
+    pub(super) fn setup(&'a self, urls: &Urls, file: PathBuf) -> Result<Setup<'a>> {
         let database = |url: &String| Ok(Database::new(url)?.with_approvals(&self.approvals));
         let source = database(&urls.source)?;
         let auth_query = self.auth_query_of(&source)?;
@@ -116,6 +118,7 @@ impl<'a> Settings<'a> {
             name: urls.name.clone(),
             source,
             mirrors: urls.mirrors.iter().map(database).collect::<Result<_>>()?,
+            file,
             config: self.config,
             consent: self.consent,
             follows_own_password: auth_query.is_some(),
@@ -129,8 +132,8 @@ impl<'a> Settings<'a> {
     }
 
     /// Like [`Settings::setup`] for a created database, which `--replace` and `--force` do not mean.
-    pub(super) fn created_setup(&'a self, urls: &Urls) -> Result<Setup<'a>> {
-        let mut setup = self.setup(urls)?;
+    pub(super) fn created_setup(&'a self, urls: &Urls, file: PathBuf) -> Result<Setup<'a>> {
+        let mut setup = self.setup(urls, file)?;
         setup.consent.replace = false;
         setup.consent.force = false;
         setup.is_attended = false;
@@ -160,50 +163,9 @@ impl<'a> Settings<'a> {
         }))
     }
 
-    /// The recorded databases, with the name that `--db` has now. The only database of a proxy may have
-    /// been renamed, or the directory is the wrong one. The checks tell which.
-    fn recorded(&self) -> Result<Vec<Progress>> {
-        let mut all = self.records.all()?;
-        let is_given = |known: &Progress| self.urls_of(&known.name).is_some();
-        if all.iter().any(is_given) {
-            return Ok(all);
-        }
-        let given_before = all.iter_mut().filter(|known| known.creation.is_none());
-        if let ([only], [urls]) = (&mut given_before.collect::<Vec<_>>()[..], self.given) {
-            only.name.clone_from(&urls.name);
-        }
-        Ok(all)
-    }
-
-    /// Whether `--rejoin` has the code of a released database.
-    fn rejoins(&self, progress: &Progress) -> bool {
-        progress.stage == Stage::Released
-            && self.urls_of(&progress.name).is_some()
-            && self.rejoin.contains(&rejoin_code(progress))
-    }
-
-    /// The recorded databases as this start treats them. One that joins again is a new database. Its
-    /// release stays on record until it has a new data cluster, so a refused start needs the code again.
-    pub(super) fn known(&self) -> Result<Vec<Progress>> {
-        let mut all = self.recorded()?;
-        for progress in all.iter_mut().filter(|known| self.rejoins(known)) {
-            (progress.cluster, progress.stage) = (None, Stage::Importing);
-        }
-        Ok(all)
-    }
-
-    pub(super) fn named(&self, name: &str) -> Result<Option<Progress>> {
-        Ok(self.known()?.into_iter().find(|known| known.name == name))
-    }
-
-    pub(super) fn of_cluster(&self, id: ClusterId) -> Result<Option<Progress>> {
-        let mut all = self.known()?.into_iter();
-        Ok(all.find(|known| known.cluster == Some(id)))
-    }
-
-    /// Records the progress of a database, and tells the node.
-    pub(super) async fn store(&self, progress: &Progress) -> Result<()> {
-        self.records.store(progress).await?;
+    /// Writes the progress of a database, and tells the node.
+    pub(super) fn store(&self, progress: &Progress) -> Result<()> {
+        progress.store(self.runtime)?;
         self.register(progress);
         Ok(())
     }
@@ -213,16 +175,16 @@ impl<'a> Settings<'a> {
         let Some(parts) = self.node.get() else {
             return;
         };
-        let (id, is_ready) = match progress.stage {
-            Stage::Importing | Stage::Released if self.urls_of(&progress.name).is_none() => {
-                return parts.proxied.remove(&progress.name);
-            }
-            Stage::Importing | Stage::Creating | Stage::Dropping => (progress.cluster, false),
-            Stage::Serving => (progress.cluster, true),
-            Stage::Released => (None, true),
-        };
+        if progress.is_released && self.urls_of(&progress.name).is_none() {
+            return;
+        }
+        let is_ready = progress.is_released || progress.has_served && !progress.is_unfinished();
         let database = ProxiedDatabase {
-            id,
+            id: if progress.is_released {
+                None
+            } else {
+                progress.cluster
+            },
             is_ready,
             is_created: progress.creation.is_some(),
             role_origin: progress.role_origin.clone(),
@@ -230,9 +192,12 @@ impl<'a> Settings<'a> {
         parts.proxied.set(&progress.name, database);
     }
 
-    /// Removes all that the catalog and the node know of a created database.
-    pub(super) async fn forget(&self, progress: &Progress) -> Result<()> {
-        self.records.forget(&progress.name).await?;
+    /// Removes all that the directory and the node know of a created database.
+    pub(super) fn forget(&self, progress: &Progress) -> Result<()> {
+        let file = &progress.file;
+        let disk = self.runtime.disk();
+        let removed = disk.remove(file).and_then(|()| disk.sync_parent(file));
+        removed.map_err(|error| failed("remove", file, &error))?;
         if let Some(parts) = self.node.get() {
             parts.proxied.remove(&progress.name);
         }
@@ -241,12 +206,11 @@ impl<'a> Settings<'a> {
 
     /// The databases of the flags that were not released, each with its data cluster if that has served.
     pub(super) fn unreleased(&self) -> Result<Vec<(&'a Urls, Option<ClusterId>)>> {
-        let known = self.known()?;
+        let known = Progress::all(&self.config.data)?;
         let all = self.given.iter().filter_map(|urls| {
-            let progress = known.iter().find(|progress| progress.name == urls.name);
-            match progress.map(|progress| (progress.stage, progress.cluster)) {
-                Some((Stage::Released, _)) => None,
-                Some((Stage::Serving, cluster)) => Some((urls, cluster)),
+            match known.iter().find(|progress| progress.name == urls.name) {
+                Some(progress) if progress.is_released => None,
+                Some(progress) if progress.has_served => Some((urls, progress.cluster)),
                 _ => Some((urls, None)),
             }
         });
@@ -286,24 +250,24 @@ impl Setup<'_> {
         Ok(user.unwrap_or_else(|| DEFAULT_USER.to_owned()))
     }
 
-    /// A database without a record has not begun.
     pub(super) fn progress(&self) -> Result<Progress> {
-        Ok(self.settings.named(&self.name)?.unwrap_or_default())
+        Progress::read(&self.file)
     }
 
-    /// Whether the database was released, and this start takes it back.
-    pub(super) fn rejoins(&self) -> Result<bool> {
-        let mut all = self.settings.recorded()?.into_iter();
-        Ok(all.any(|known| known.name == self.name && self.settings.rejoins(&known)))
-    }
-
-    /// Changes the record of a database that has passed its checks, and notes its name and its server.
-    pub(super) async fn update(&self, change: impl FnOnce(&mut Progress)) -> Result<()> {
+    pub(super) fn update(&self, change: impl FnOnce(&mut Progress)) -> Result<()> {
         let mut progress = self.progress()?;
         change(&mut progress);
         progress.name.clone_from(&self.name);
-        progress.server = self.source.server();
-        self.settings.store(&progress).await
+        self.settings.store(&progress)
+    }
+
+    /// Records with what the database has passed its checks.
+    pub(super) fn note_start(&self) -> Result<()> {
+        self.update(|progress| {
+            progress.server = self.source.server();
+            progress.origin = origin(&self.config.data);
+            progress.has_peers = self.peers.is_some();
+        })
     }
 
     pub(super) async fn start_agents(&self) -> Result<()> {
@@ -316,18 +280,9 @@ impl Setup<'_> {
     }
 
     /// Removes the directories of the agents, so that a later database of the same name is a new replica.
-    /// The rows that repairs have saved are the user's, and move to the data directory.
     pub(super) fn forget_agents(&self) -> Result<()> {
         for database in self.all() {
             let directory = database.agent_directory(&self.config.data);
-            let saved = pyql_agent::saved_rows_directory(&directory);
-            if self.runtime.disk().exists(&saved) {
-                let name = format!("saved-rows-{}", self.runtime.unix_micros());
-                let kept = self.config.data.join(name);
-                let moved = self.runtime.disk().rename(&saved, &kept);
-                moved.map_err(|error| failed("move", &saved, &error))?;
-                tracing::warn!(directory = %kept.display(), "the rows that repairs have saved are moved");
-            }
             let removed = self.runtime.disk().remove_directory(&directory);
             removed.map_err(|error| failed("remove", &directory, &error))?;
         }
@@ -354,14 +309,13 @@ impl Setup<'_> {
     }
 
     /// Records that this proxy is going to join other proxies, which serve the source already.
-    pub(super) async fn adopt(&self, id: ClusterId) -> Result<()> {
+    pub(super) fn adopt(&self, id: ClusterId) -> Result<()> {
         let password = self.source.location.login()?.password;
         self.update(|progress| {
             progress.cluster = Some(id);
-            progress.stage = Stage::Serving;
+            progress.has_served = true;
             progress.password = password.map(|password| random_verifier(&password, self.runtime));
         })
-        .await
     }
 
     /// Makes the data cluster take over the writes of the source.
@@ -377,11 +331,7 @@ impl Setup<'_> {
                 .order(Order::SetNativeMode(false))
                 .await?;
         }
-        // A created database serves once its statement has finished.
-        if self.progress()?.stage == Stage::Importing {
-            self.update(|progress| progress.stage = Stage::Serving)
-                .await?;
-        }
+        self.update(|progress| progress.has_served = true)?;
         let is_taking_over = &node.groups.parts().is_taking_over;
         is_taking_over.store(false, Ordering::Relaxed);
         Ok(())
@@ -396,7 +346,7 @@ impl Setup<'_> {
         let mut joining = pin!(try_join_all(joins));
         let joined = self.runtime.timeout(LEADER_PATIENCE, &mut joining).await;
         let has_joined = joined.ok().transpose()?.is_some();
-        self.remember_role_origin(node, id).await?;
+        self.remember_role_origin(node, id)?;
         self.settings.admit_proxies()?;
         if !has_joined {
             joining.await?;
@@ -435,7 +385,7 @@ impl Setup<'_> {
         match known_replica(&state, endpoint) {
             Some(replica) if serves => manager.joins.set_weight(&state, replica.id, 1).await,
             _ => {
-                manager.source.order(Order::UndoJoin(endpoint)).await?;
+                manager.source.order(Order::Detach(Some(endpoint))).await?;
                 let error = refused(format!("{} was not taken over", self.source.name));
                 Err(error
                     .detail(printable_list(&notes))
@@ -481,7 +431,6 @@ impl Setup<'_> {
             system.admin().set_password(owner, verifier.clone()).await?;
         }
         self.update(|progress| progress.password = Some(verifier))
-            .await
     }
 
     async fn keep_joining(&self, node: &Node, id: ClusterId, database: &Database) -> Result<()> {
@@ -622,7 +571,7 @@ impl Setup<'_> {
     /// The line that shows how to connect; `None` unless the proxy serves the database.
     pub(super) fn psql_command(&self, node: &Node) -> Option<String> {
         let progress = self.progress().ok()?;
-        if progress.stage != Stage::Serving {
+        if !progress.has_served {
             return None;
         }
         let cluster = entry(node, progress.cluster?).ok()?;

@@ -1,17 +1,19 @@
-//! Matches the flags with what the proxy has recorded, and decides which databases the proxy serves.
+//! Matches the flags with what the directory remembers, and decides which databases the proxy serves.
+
+use std::path::PathBuf;
 
 use futures::future::join_all;
 use pyql_agent::DatabaseLocation;
 use pyql_base::error::Result;
 use pyql_base::runtime::Runtime;
-use pyql_catalog::proxied::{Progress, ServerCopy, Stage};
+use pyql_node::recover::stopped_state;
 
 use super::checks::{self, SOURCE_WAIT};
 use super::database::{Database, is_lasting};
-use super::progress::has_served;
-use super::refused;
+use super::progress::{Progress, ServerCopy};
 use super::setup::{Settings, Setup};
 use super::urls::{Urls, with_database};
+use super::{origin, refused};
 use crate::explained;
 
 /// The databases that a starting proxy goes on with.
@@ -23,19 +25,20 @@ pub(super) struct Admitted<'a> {
     pub(super) later: Vec<Setup<'a>>,
 }
 
-/// Returns the databases of the flags, and then those that were created through the proxy.
+/// Returns the databases of the flags, and then those that were created through the proxy. The caller
+/// has locked the directory.
 pub(super) async fn find<'a>(settings: &'a Settings<'a>) -> Result<Vec<Setup<'a>>> {
+    let known = read_directory(settings).await?;
     let mut all = Vec::new();
-    for urls in settings.given {
-        let setup = settings.setup(urls)?;
+    for (position, urls) in settings.given.iter().enumerate() {
+        let setup = settings.setup(urls, file_of(settings, position, &known))?;
         take_as_given(&setup).await?;
-        if setup.rejoins()? {
-            setup.forget_agents()?;
-        }
+        apply_rejoin(&setup)?;
         all.push(setup);
     }
-    for progress in &settings.known()? {
-        if settings.urls_of(&progress.name).is_some() || progress.stage != Stage::Serving {
+    for progress in &known {
+        let is_given = all.iter().any(|setup| setup.file == progress.file);
+        if is_given || progress.is_released || progress.is_unfinished() {
             continue;
         }
         let name = &progress.name;
@@ -57,9 +60,41 @@ pub(super) async fn find<'a>(settings: &'a Settings<'a>) -> Result<Vec<Setup<'a>
             continue;
         };
         let urls = parent.of_created(name, creation);
-        all.push(settings.created_setup(&urls)?);
+        all.push(settings.created_setup(&urls, progress.file.clone())?);
     }
     Ok(all)
+}
+
+/// Reads the databases of the directory. An earlier version has served only one, and has not stored its name.
+async fn read_directory(settings: &Settings<'_>) -> Result<Vec<Progress>> {
+    let data = &settings.config.data;
+    let runtime = settings.runtime;
+    let mut known = Progress::all(data)?;
+    if let Some(unnamed) = known.iter_mut().find(|progress| progress.name.is_empty())
+        && let [first, _, ..] = settings.given
+    {
+        let log = stopped_state(data, None, runtime).await?;
+        let entry = log.and_then(|log| log.catalog.cluster(unnamed.cluster?).cloned());
+        unnamed.name = entry.map_or(first.name.clone(), |entry| entry.name.clone());
+        unnamed.store(runtime)?;
+    }
+    Ok(known)
+}
+
+/// The file for the progress of the `--db` at a position.
+fn file_of(settings: &Settings<'_>, position: usize, known: &[Progress]) -> PathBuf {
+    let data = &settings.config.data;
+    let name = &settings.given[position].name;
+    if let Some(same) = known.iter().find(|progress| progress.name == *name) {
+        return same.file.clone();
+    }
+    let given_before = known.iter().filter(|progress| progress.creation.is_none());
+    match given_before.collect::<Vec<_>>()[..] {
+        // The database has another name now, or the directory is the wrong one. The checks tell which.
+        [only] if settings.given.len() == 1 => only.file.clone(),
+        [] if known.is_empty() && position == 0 => Progress::first_file(data),
+        _ => Progress::other_file(data, name),
+    }
 }
 
 /// Makes an ordinary database of a created database that `--db` names.
@@ -86,7 +121,30 @@ async fn take_as_given(setup: &Setup<'_>) -> Result<()> {
         return Err(refused(message)
             .hint("Start the proxy without this --db, and first drop the other database."));
     }
-    setup.update(|progress| progress.creation = None).await
+    setup.update(|progress| progress.creation = None)
+}
+
+/// Makes a new database of a released database whose code `--rejoin` has. One that an earlier start has
+/// refused before it got a data cluster needs the code again.
+fn apply_rejoin(setup: &Setup<'_>) -> Result<()> {
+    let progress = setup.progress()?;
+    if progress.cluster.is_none() && progress.former_cluster.is_some() {
+        setup.update(|progress| {
+            progress.cluster = progress.former_cluster.take();
+            progress.is_released = true;
+            progress.has_served = true;
+        })?;
+    }
+    let progress = setup.progress()?;
+    if progress.is_released && setup.settings.rejoin.contains(&progress.rejoin_code()) {
+        setup.forget_agents()?;
+        setup.update(|progress| {
+            progress.former_cluster = progress.cluster.take();
+            progress.is_released = false;
+            progress.has_served = false;
+        })?;
+    }
+    Ok(())
 }
 
 /// Checks all databases before any is changed. One that has served before is left out if it fails, unless
@@ -95,12 +153,15 @@ pub(super) async fn admit<'a>(
     settings: &Settings<'a>,
     all: Vec<Setup<'a>>,
 ) -> Result<Admitted<'a>> {
+    checks::refuse_forgotten_peers(settings).await?;
     checks::refuse_aliases(settings).await?;
     let is_alone = all.len() == 1;
     let mut known = Vec::new();
     let mut new = Vec::new();
     for setup in all {
-        if has_served(&setup.progress()?) {
+        let progress = setup.progress()?;
+        origin::check_alone(&setup, &progress).await?;
+        if progress.has_served || progress.is_released {
             known.push(setup);
         } else {
             new.push(setup);

@@ -1,7 +1,7 @@
 //! `pyql proxy --check`: reports what the proxy would do with a database and its statements, and changes nothing.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use pyql_agent::trial::{Outcome, Trial};
 use pyql_base::error::{Error, Result, SqlState};
@@ -58,7 +58,7 @@ pub(super) async fn run<'a>(
     let mut reports = Map::new();
     let mut outcomes = Vec::new();
     for urls in settings.given {
-        let setup = settings.setup(urls)?;
+        let setup = settings.setup(urls, PathBuf::new())?;
         if !is_alone && !as_json {
             print(&format!("# {}\n\n", printable(&setup.source.name)));
         }

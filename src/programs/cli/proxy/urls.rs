@@ -2,11 +2,11 @@
 
 use pyql_agent::DatabaseLocation;
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::proxied::{Creation, ServerCopy};
 pub(super) use pyql_postgres::with_database;
 
 use super::checks::refuse_repeated;
 use super::database::Database;
+use super::progress::{Creation, ServerCopy};
 
 /// The URLs of a source and its mirrors. They may contain passwords.
 #[derive(Clone)]

@@ -319,7 +319,6 @@ impl PeerServer {
                 return Ok(Bytes::from_owner(answer));
             }
             Service::Clones => self.groups.node_services.answer_clone_call(bytes),
-            Service::Drop => self.groups.node_services.answer_drop_call(bytes).await,
             Service::Stable => self.wait_until_stable(bytes).await,
             Service::Reach => pyql_manager::proxies::answer_reach(parts, bytes).await,
             Service::Jobs => self.http.has_job(bytes),

@@ -7,9 +7,7 @@
 use std::collections::BTreeSet;
 use std::slice;
 
-use pyql_catalog::change::{Remark, SchemaChange};
-use pyql_catalog::index_method::Parameters;
-use pyql_catalog::schema::CommentTarget;
+use pyql_catalog::change::SchemaChange;
 use pyql_engine::index_build::PlannedChange;
 use pyql_plan::statement::{SchemaCheck, SchemaStatement};
 use pyql_replication::builds::Build;
@@ -74,7 +72,7 @@ impl WriteExecutor<'_> {
             let SchemaChange::AddIndex { table, index } = change else {
                 continue;
             };
-            let Some(is_valid) = self.build_ahead(change, statement).await? else {
+            let Some(is_valid) = self.build_ahead(change).await? else {
                 continue;
             };
             built.push((*table, self.transaction.builds().len() - 1));
@@ -112,10 +110,9 @@ impl WriteExecutor<'_> {
     pub(super) async fn build_ahead(
         &mut self,
         change: &SchemaChange,
-        statement: &SchemaStatement,
     ) -> Result<Option<bool>, StatementError> {
         let has_room = self.transaction.has_room_to_build();
-        let planned = match self.planned(change, statement) {
+        let planned = match self.planned(change) {
             Some(planned) if has_room => planned,
             _ => return Ok(None),
         };
@@ -137,7 +134,7 @@ impl WriteExecutor<'_> {
     }
 
     /// Returns `None` if the change builds nothing, or not from the rows that the replicas have.
-    fn planned(&self, change: &SchemaChange, statement: &SchemaStatement) -> Option<PlannedChange> {
+    fn planned(&self, change: &SchemaChange) -> Option<PlannedChange> {
         let stored = self.transaction.stored_schema(&self.schema);
         let id = change.table()?;
         stored.table(id)?;
@@ -181,23 +178,8 @@ impl WriteExecutor<'_> {
             fills,
             change: change.clone(),
             changed_table: after.ok()?.table(id)?.clone(),
-            parameters: index_parameters(change, statement).unwrap_or_default(),
         })
     }
-}
-
-/// The storage parameters of the index that a change adds. A later change of the statement sets them.
-fn index_parameters(change: &SchemaChange, statement: &SchemaStatement) -> Option<Parameters> {
-    let SchemaChange::AddIndex { index, .. } = change else {
-        return None;
-    };
-    statement.changes.iter().find_map(|later| match later {
-        SchemaChange::Comment {
-            on,
-            remark: Remark::Properties(properties),
-        } if *on == CommentTarget::Relation(index.id) => Some(properties.parameters.clone()),
-        _ => None,
-    })
 }
 
 /// The table and the name of the index or constraint that a check is made for.

@@ -81,7 +81,7 @@ impl WriteExecutor<'_> {
         let before = self.schema.clone();
         for change in &statement.changes {
             if !is_online {
-                Box::pin(self.build_ahead(change, statement)).await?;
+                Box::pin(self.build_ahead(change)).await?;
             }
             self.take_change(change, &statement.column_fills).await?;
         }

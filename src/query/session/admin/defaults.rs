@@ -26,18 +26,9 @@ const WITHOUT_DEFAULT: [&str; 8] = [
 
 /// Checks a default that does not come from a statement, and returns the change that sets it.
 pub fn checked_default(name: &str, value: &str) -> Result<DefaultChange> {
-    restored_default(name, value, false)
-}
-
-/// Like [`checked_default`]. An admin can also restore the settings that only admins may change.
-pub fn restored_default(name: &str, value: &str, is_admin: bool) -> Result<DefaultChange> {
     let name = usual_name(name);
     refuse_without_default(&name)?;
-    let mut variables = SessionVariables::default();
-    if is_admin {
-        variables.fix("is_superuser", "on");
-    }
-    let value = variables.default_value(&name, value)?;
+    let value = SessionVariables::default().default_value(&name, value)?;
     Ok(DefaultChange::Set(name, value))
 }
 

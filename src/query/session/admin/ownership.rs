@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::collation::Definition;
+use pyql_catalog::leaving::NOT_CARRIED;
 use pyql_catalog::privilege::Privileges;
 use pyql_catalog::role::{Granted, RoleChange, Sharing};
 use pyql_catalog::schema::Schema;
@@ -13,13 +14,12 @@ use pyql_catalog::{Catalog, Cluster, User};
 use pyql_expression::binding::Binding;
 use pyql_expression::monitor::Interrupt;
 use pyql_manager::admin::check_user_name;
-use pyql_manager::dropping::with_way_out;
 use pyql_parser::admin::AdminStatement;
 use pyql_parser::parse::Parsed;
 use pyql_parser::syntax::{self, PrivilegeStatement};
 use pyql_plan::statement::{SchemaStatement, Statement};
 use pyql_raft::command::CatalogCommand;
-use pyql_transaction::error::{ambiguous, cancelled};
+use pyql_transaction::error::ambiguous;
 use pyql_types::id::{ClusterId, UserId};
 
 use super::Administration;
@@ -252,11 +252,13 @@ impl Administration<'_> {
         let proxied = &self.env.services.group.parts.proxied;
         let notes = if created.is_some() || proxied.has(found.id) && !found.joined.is_empty() {
             self.drop_on_servers(found, force).await?
-        } else if found.joined.is_empty() {
-            self.admin.drop_cluster(found.id).await?;
-            Vec::new()
         } else {
-            self.release_and_drop(found.id, name, force).await?
+            if !force {
+                self.check_sources_in_sync(found.id, name)?;
+            }
+            let left_behind = self.left_behind(&catalog, found.id);
+            self.admin.drop_cluster(found.id).await?;
+            left_behind
         };
         for note in notes {
             self.env.notice(note);
@@ -267,37 +269,52 @@ impl Administration<'_> {
         Ok(())
     }
 
-    /// Drops a data cluster that has external replicas, and returns the notices. FORCE accepts no loss,
-    /// because programs use it to end sessions.
-    async fn release_and_drop(
-        &mut self,
-        id: ClusterId,
-        name: &str,
-        force: bool,
-    ) -> Result<Vec<String>> {
-        let node = self.env.services.node_services.clone();
-        let damage = node.parts.logs.node.damage_summary(id);
-        let is_stopped = damage.is_some_and(|damage| damage.is_stopped);
-        if !is_stopped {
-            let cancel = self.env.control.token();
-            let dropped = cancel.run_until_cancelled(node.release_and_drop(id)).await;
-            let dropped = dropped.ok_or_else(cancelled)?;
-            if let Some(notes) = dropped.map_err(|error| with_way_out(error, name))? {
-                return Ok(notes);
-            }
-            if !force {
-                let message = format!(
-                    "database \"{name}\" has no leader that could release its external replicas"
-                );
-                return Err(Error::unavailable(message).hint(
-                    "Start its nodes. To drop it with all writes that these replicas lack, add WITH (FORCE).",
-                ));
-            }
+    /// Fails if a source may lack writes, whose only copy the drop would destroy.
+    fn check_sources_in_sync(&self, id: ClusterId, name: &str) -> Result<()> {
+        let log = self.env.services.group.parts.logs.get(id);
+        let Some(state) = log.and_then(|log| log.cluster()) else {
+            return Ok(());
+        };
+        let mut replicas = state.replicas.values();
+        if replicas.any(|own| state.schema.is_source(own.endpoint) && own.state.needs_repair()) {
+            let message = format!(
+                "cannot drop database \"{name}\", because its source is not in sync and may lack writes"
+            );
+            return Err(Error::new(SqlState::OBJECT_IN_USE, message).hint(
+                "Start the source and its agent, and wait for the repair. \
+                 To give these writes up, run DROP DATABASE with the option FORCE.",
+            ));
         }
-        self.admin.drop_cluster(id).await?;
-        Ok(vec![
-            "the external replicas were not released. They may lack writes, and refuse direct writes until you run `pyql release --force --db URL`".to_owned(),
-        ])
+        Ok(())
+    }
+
+    /// Lists what the external replicas of a data cluster do not get when its drop releases them.
+    fn left_behind(&self, catalog: &Catalog, id: ClusterId) -> Vec<String> {
+        if catalog
+            .cluster(id)
+            .is_none_or(|entry| entry.joined.is_empty())
+        {
+            return Vec::new();
+        }
+        let log = self.env.services.group.parts.logs.get(id);
+        let Some(state) = log.and_then(|log| log.cluster()) else {
+            return vec![NOT_CARRIED.to_owned()];
+        };
+        let schema = &state.schema;
+        let mut notes = catalog.only_in_pyql(id, schema, schema.first_source(), |_| false);
+        let replicas = state.replicas.values();
+        let behind =
+            replicas.filter(|replica| replica.location.is_remote() && replica.state.needs_repair());
+        notes.extend(behind.map(|replica| {
+            let name = replica
+                .place()
+                .map_or("an external replica", |place| &place.location);
+            format!(
+                "{name} was not in sync, so it may lack writes and still refuse direct ones: \
+                 run `pyql release --force --db URL`"
+            )
+        }));
+        notes
     }
 
     /// Ends the active sessions of a dropped data cluster. The others end at their next statement.

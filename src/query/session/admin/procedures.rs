@@ -93,9 +93,10 @@ impl Administration<'_> {
             (Procedure::CatchUp, []) => Order::CatchUp,
             (Procedure::Reimport, [tables]) => Order::Reimport(names(tables)?.unwrap_or_default()),
             (Procedure::RepairSource, []) => Order::Repair,
-            (Procedure::HandOver, [Value::Uuid(endpoint), accept]) => {
-                Order::HandOver(uuid::Uuid::from_bytes(*endpoint), consent(accept)?)
-            }
+            (Procedure::HandOver, [Value::Uuid(endpoint), accept]) => Order::Release {
+                database: uuid::Uuid::from_bytes(*endpoint),
+                consent: consent(accept)?,
+            },
             _ => return Err(null_argument()),
         };
         let manager = self.env.services.manager()?.clone();
@@ -147,10 +148,9 @@ impl Administration<'_> {
                     self.env.notice(note);
                 }
             }
-            (Procedure::Remove, [Value::Uuid(endpoint), accept]) => {
+            (Procedure::Remove, [Value::Uuid(endpoint)]) => {
                 let endpoint = uuid::Uuid::from_bytes(*endpoint);
-                let accepted = consent(accept)?;
-                for note in remove(&self.env.services, &cluster, endpoint, accepted).await? {
+                for note in remove(&self.env.services, &cluster, endpoint).await? {
                     self.env.notice(note);
                 }
             }

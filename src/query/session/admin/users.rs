@@ -128,10 +128,9 @@ impl Administration<'_> {
                 .any(|source| source.carried.passwords.contains_key(&id))
         {
             let message = format!(
-                "the password of role \"{name}\" is the server's, which would keep accepting the old one"
+                "the password of role \"{name}\" changes only in pyql, until it changes on the server: change it directly on the server instead"
             );
-            let hint = "Run ALTER ROLE directly on the server. pyql follows within five seconds.";
-            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).hint(hint));
+            self.env.warning(SqlState::WARNING, &message);
         }
         let kind = given.admin.map(kind);
         let command = CatalogCommand::AlterUser {

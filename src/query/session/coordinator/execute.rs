@@ -288,8 +288,7 @@ async fn log_sequences(env: &mut Environment) -> Result<()> {
     match env.block.transaction_mut() {
         Some(transaction) => {
             transaction.log_sequences_at_commit();
-            let replicas = env.database.cluster().replicas.clone();
-            replicas.confirm_history().await
+            Ok(())
         }
         None => pyql_dispatch::log_sequence_values(env.database.cluster()).await,
     }

@@ -77,7 +77,7 @@ impl ReplicaReport {
         let has_reason = reason.is_some_and(|reason| reason != Replica::UNCOMPARED);
         Some(match (self.id, self.state.as_str()) {
             (_, "in_sync") if has_reason => Trouble::Impeding,
-            (_, "in_sync" | "followed" | "leaving" | "released") => return None,
+            (_, "in_sync" | "followed") => return None,
             (None, _) => Trouble::NoLeader,
             (_, "quarantined") => Trouble::Quarantined,
             (_, "lost") => Trouble::Lost,
@@ -227,12 +227,11 @@ fn quarantined_source(source: &SourceReport, checkup: &Checkup) -> Finding {
 fn ahead(text: String) -> Finding {
     Finding::problem(
         text,
-        "pyql runs on an older copy of its data directory, or was recovered from a node that was \
-         behind. Only your databases have the later writes, so do not restore them.",
+        "pyql runs on an older copy of its data directory, and does not use a replica that has \
+         later writes. Your databases still have these writes, so do not restore them.",
         "Stop pyql and its agents. If you have the current directory, put it back. Otherwise run \
-         `pyql release --db SOURCE_URL --mirror MIRROR_URL`, with a --mirror for each mirror and \
-         without --data. Then start a proxy with a new --data directory and --replace, or import the \
-         source into a new pyql database. See docs/guides/disaster-recovery.md.",
+         `pyql release --db SOURCE_URL --mirror MIRROR_URL`, with a --mirror for each mirror, and \
+         let your databases join a new proxy or pyql database. See docs/guides/disaster-recovery.md.",
     )
 }
 

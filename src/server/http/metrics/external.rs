@@ -28,9 +28,7 @@ pub(super) fn render(page: &mut MetricsPage, services: &GroupServices) {
 
     let usages: Vec<_> = external
         .iter()
-        .filter_map(|(replica, handle)| {
-            Some((replica.clone(), handle.status().deliveries.readers()?))
-        })
+        .filter_map(|(replica, handle)| Some((replica.clone(), handle.status().readers?)))
         .collect();
     readers(page, &usages);
 }

@@ -196,10 +196,7 @@ pub(super) fn job_rows(states: &States) -> Vec<Row> {
     for cluster in states.values() {
         for replica in cluster.replicas.values() {
             let status = match replica.state {
-                ReplicaState::InSync
-                | ReplicaState::Followed
-                | ReplicaState::Leaving
-                | ReplicaState::Released => continue,
+                ReplicaState::InSync | ReplicaState::Followed => continue,
                 ReplicaState::Copying | ReplicaState::CatchingUp => "running",
                 ReplicaState::New | ReplicaState::OutOfSync => "queued",
                 ReplicaState::Quarantined => "waiting",

@@ -44,15 +44,6 @@ impl Binder<'_> {
         Ok(table)
     }
 
-    /// Keeps a client from using an object whose definition is outdated. Replicas still bind it.
-    pub(crate) fn check_imported(&self, oid: u32, wanted: Privileges) -> Result<()> {
-        if self.binding.context.actor.user.is_none() {
-            return Ok(());
-        }
-        let only_reads = wanted == Privileges::SELECT;
-        self.binding.schema.check_imported(oid, only_reads)
-    }
-
     /// Fails unless the user of a relation has one of these privileges on one of its columns.
     pub(crate) fn need(
         &self,
@@ -61,7 +52,7 @@ impl Binder<'_> {
     ) -> Result<()> {
         let schema = self.binding.schema;
         if actor.on_any_column(schema, *id).0.has_any(wanted) {
-            self.check_imported(id.0, wanted)
+            Ok(())
         } else {
             Err(denied(schema, id.0))
         }
@@ -77,7 +68,7 @@ impl Binder<'_> {
         let schema = self.binding.schema;
         let mut columns = columns.into_iter();
         if columns.all(|column| actor.on_column(schema, *id, column).0.contains(wanted)) {
-            self.check_imported(id.0, wanted)
+            Ok(())
         } else {
             Err(denied(schema, id.0))
         }

@@ -106,7 +106,7 @@ impl NamesInUse<'_> {
 
 /// Joins the parts with underscores. If the name is too long, the longer of the
 /// first two parts is truncated.
-pub(crate) fn object_name(first: &str, second: &str, label: &str) -> String {
+fn object_name(first: &str, second: &str, label: &str) -> String {
     let overhead = label.len() + 1 + usize::from(!second.is_empty());
     let available = MAX_IDENTIFIER_BYTES.saturating_sub(overhead);
     let mut first_length = first.len();

@@ -135,7 +135,6 @@ impl DdlPlanner<'_> {
             return Ok(());
         }
         self.drop_operators_where(|object| object.function() == Some(routine.id))?;
-        self.drop_ranges_using(routine.id)?;
         let object = ObjectRef::Routine(routine.id);
         let calls = |sql: &StoredSql| sql.depends_on(object);
         self.drop_views_using("", true, |view| calls(&view.query))?;

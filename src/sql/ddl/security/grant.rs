@@ -29,13 +29,13 @@ impl DdlPlanner<'_> {
     pub(crate) fn grant(&mut self, objects: &Objects, grant: &Grant) -> Result<&'static str> {
         let oids = self.granted_objects(objects)?;
         let grantees = self.grantees(grant)?;
-        if let (Objects::Types(..), true) = (objects, grant.is_revoke) {
-            // pyql lets everybody use all types.
+        if let (Objects::Types(names, _), true) = (objects, grant.is_revoke) {
+            // pyql lets everybody use all types, and does not import the grants on them.
             let is_granted = |oid: &u32| {
                 let holders: Vec<_> = self.schema.privileges_of(*oid).holders().collect();
                 (grantees.iter()).all(|role| *role != Role::Public && holders.contains(role))
             };
-            if !oids.iter().all(is_granted) {
+            if oids.len() < names.len() || !oids.iter().all(is_granted) {
                 return Err(Error::unsupported("REVOKE on this kind of object"));
             }
         }
@@ -108,7 +108,7 @@ impl DdlPlanner<'_> {
             Objects::Schemas(names) => names.iter().map(|name| self.granted_schema(name)).collect(),
             Objects::Types(names, is_domain) => names
                 .iter()
-                .map(|name| self.granted_type(name, *is_domain))
+                .filter_map(|name| self.granted_type(name, *is_domain).transpose())
                 .collect(),
             Objects::AllIn(kind, routines, names) => {
                 let schemas = names.iter().map(|name| self.granted_schema(name));
@@ -152,8 +152,8 @@ impl DdlPlanner<'_> {
         }
     }
 
-    /// Fails with 0A000 for a built-in type and for the row type of a table, which record no grants.
-    fn granted_type(&self, name: &TypeName, is_domain: bool) -> Result<u32> {
+    /// `None` for a built-in type and for the row type of a table, which record no grants.
+    fn granted_type(&self, name: &TypeName, is_domain: bool) -> Result<Option<u32>> {
         let ty = self.binder(None, Clause::Default, |binder| binder.declared_type(name))?;
         if matches!(ty, Type::Array(_)) {
             let error = invalid("cannot set privileges of array types".to_owned());
@@ -163,13 +163,7 @@ impl DdlPlanner<'_> {
             let message = format!("\"{}\" is not a domain", name.path.join("."));
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
         }
-        let Some(user_type) = self.schema.user_type(&ty) else {
-            let what = format!("changing the privileges on type {}", name.path.join("."));
-            return Err(Error::unsupported(what).hint(
-                "Every role may use the built-in types and the row types of tables. Leave this type out.",
-            ));
-        };
-        Ok(user_type.id().0)
+        Ok(self.schema.user_type(&ty).map(|own| own.id().0))
     }
 
     fn granted_schema(&self, name: &str) -> Result<u32> {

@@ -684,7 +684,6 @@ impl Draft {
             defaults: Vec::new(),
             constraints: Vec::new(),
             copied: Vec::new(),
-            statistics: Vec::new(),
             commented_key: None,
             is_partitioned: false,
             inherited: BTreeSet::new(),

@@ -9,7 +9,6 @@ use pyql_binder::expression::literal::for_literals;
 use pyql_binder::names::scope::Clause;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::collation::Collation;
-use pyql_catalog::named::Statistics;
 use pyql_catalog::schema::{Check, Column, CommentTarget, Identity, PrimaryKey, Sequence, Table};
 use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::coerce::Strength;
@@ -38,8 +37,6 @@ pub(crate) struct Draft {
     pub(crate) constraints: Vec<TableConstraint>,
     /// Indexes copied by LIKE … INCLUDING INDEXES.
     pub(crate) copied: Vec<pyql_catalog::schema::Index>,
-    /// The objects that LIKE … INCLUDING STATISTICS copies, each with its comment.
-    pub(crate) statistics: Vec<(Statistics, Option<String>)>,
     /// The primary key whose comment LIKE copies.
     pub(crate) commented_key: Option<ObjectId>,
     /// Whether the table is being created with PARTITION BY.
@@ -109,13 +106,9 @@ impl DdlPlanner<'_> {
         self.draft_defaults(&mut draft)?;
         let id = draft.table.id;
         let inherited = std::mem::take(&mut draft.inherited);
-        let statistics = std::mem::take(&mut draft.statistics);
         self.finish_table(draft)?;
         self.link_inheritor(id, &parents, &inherited, create)?;
         self.partition_new_table(id, create)?;
-        for (copy, comment) in statistics {
-            self.put_copied_statistics(copy, comment)?;
-        }
         Ok(TAG)
     }
 
@@ -138,7 +131,6 @@ impl DdlPlanner<'_> {
             defaults: Vec::new(),
             constraints: Vec::new(),
             copied: Vec::new(),
-            statistics: Vec::new(),
             commented_key: None,
             is_partitioned: false,
             inherited: BTreeSet::new(),
@@ -485,11 +477,6 @@ impl DdlPlanner<'_> {
         }
         if options.contains(&LikeOption::Indexes) {
             self.like_indexes(draft, source, options);
-        }
-        if options.contains(&LikeOption::Statistics) {
-            let has_comments = options.contains(&LikeOption::Comments);
-            let copies = self.statistics_like(&draft.table, source, has_comments);
-            draft.statistics.extend(copies);
         }
         Ok(())
     }

@@ -1,11 +1,10 @@
-//! CREATE STATISTICS, ALTER STATISTICS … SET STATISTICS, and LIKE … INCLUDING STATISTICS.
+//! CREATE STATISTICS and ALTER STATISTICS … SET STATISTICS.
 
 use pyql_base::error::{Error, Result, SqlState, StatementNotice};
-use pyql_catalog::named::{NamedObject, ObjectDefinition, ObjectKind, Statistics};
-use pyql_catalog::schema::{IndexKey, Namespace, Table};
+use pyql_catalog::named::{NamedObject, ObjectDefinition, Statistics};
+use pyql_catalog::schema::{IndexKey, Namespace};
 use pyql_parser::syntax::{Expr, Name, Path, SortItem};
 
-use crate::object::naming::{joined, object_name};
 use crate::planner::DdlPlanner;
 
 /// The maximum number of columns and expressions of a statistics object, as in PostgreSQL.
@@ -73,79 +72,6 @@ impl DdlPlanner<'_> {
             expressions,
             kinds,
             target: -1,
-        })
-    }
-
-    /// The statistics objects of `model` for the columns of a new table, each with its comment. A temporary
-    /// table has none, since it never reaches a server.
-    pub(crate) fn statistics_like(
-        &self,
-        table: &Table,
-        model: &Table,
-        has_comments: bool,
-    ) -> Vec<(Statistics, Option<String>)> {
-        if table.namespace == Namespace::Temporary {
-            return Vec::new();
-        }
-        let copies = self.schema.objects.values().filter_map(|object| {
-            let original = object
-                .statistics()
-                .filter(|statistics| statistics.table == model.id)?;
-            let columns = original.columns.iter();
-            let mut columns: Vec<_> = columns.map(|id| table.column_like(*id, model)).collect();
-            columns.sort();
-            let expressions = original.expressions.iter();
-            let copy = Statistics {
-                table: table.id,
-                columns,
-                expressions: expressions
-                    .map(|sql| table.expression_like(sql, model))
-                    .collect(),
-                kinds: original.kinds.clone(),
-                target: -1,
-            };
-            let comment = if has_comments {
-                object.comment.clone()
-            } else {
-                None
-            };
-            Some((copy, comment))
-        });
-        copies.collect()
-    }
-
-    /// Creates one of the objects of [`Self::statistics_like`], under the name that PostgreSQL gives it.
-    pub(crate) fn put_copied_statistics(
-        &mut self,
-        statistics: Statistics,
-        comment: Option<String>,
-    ) -> Result<()> {
-        let table = self.current(statistics.table)?;
-        let columns = statistics.columns.iter().filter_map(|id| table.column(*id));
-        let expressions = statistics.expressions.iter().map(|_| "expr");
-        let keys = joined(
-            columns
-                .map(|column| column.name.as_str())
-                .chain(expressions),
-        );
-        let searched = [table.namespace];
-        let mut name = object_name(&table.name, &keys, "stat");
-        let mut number = 0;
-        while self
-            .schema
-            .find_object(ObjectKind::Statistics, &searched, &name)
-            .is_some()
-        {
-            number += 1;
-            name = object_name(&table.name, &keys, &format!("stat{number}"));
-        }
-        let id = self.object();
-        self.put_object(NamedObject {
-            id,
-            namespace: table.namespace,
-            name,
-            definition: ObjectDefinition::Statistics(statistics),
-            comment,
         })
     }
 

@@ -2,7 +2,7 @@
 
 use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_base::limits::MAX_IDENTIFIER_BYTES;
-use pyql_catalog::routine::{self, Callee, Routine};
+use pyql_catalog::routine::{Callee, Routine};
 use pyql_catalog::schema::CommentTarget;
 use pyql_catalog::stored_sql::ObjectRef;
 use pyql_catalog::user_type::UserType;
@@ -10,7 +10,6 @@ use pyql_expression::function::{names, oids};
 use pyql_parser::parse;
 use pyql_parser::syntax::{Name, Path, Statement, TypeName};
 use pyql_types::Type;
-use pyql_types::id::ObjectId;
 use pyql_types::packed::Subtype;
 use pyql_types::ty::Shape;
 
@@ -65,49 +64,34 @@ impl DdlPlanner<'_> {
 
     /// Records `subtype_diff` for the GiST indexes of a PostgreSQL server.
     fn set_subtype_diff(&mut self, range: &UserType, bound: &Type, name: &TypeName) -> Result<()> {
-        let listed = name.path.last().filter(|function| is_only_listed(function));
-        let stored = match (
-            self.callee(&path_of(name), &[bound.oid(), bound.oid()]),
-            listed,
-        ) {
-            (Ok(found), _) if found.result.0 != Type::Float8 => {
-                let message = format!(
-                    "range subtype diff function {} must return type double precision",
-                    name.path.join(".")
-                );
-                return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
-            }
-            (Ok(found), _) => match found.callee {
-                Callee::BuiltIn(id) => id,
-                Callee::Routine(id) => routine::stored_name(id),
-            },
+        let found = match self.callee(&path_of(name), &[bound.oid(), bound.oid()]) {
             // The catalogs name some functions that only a server has, such as `tsrange_subdiff`.
-            (Err(_), Some(listed)) => listed.clone(),
-            (Err(error), None) => return Err(error),
+            Err(_) if name.path.last().is_some_and(|own| is_only_listed(own)) => {
+                self.note_lost_subtype_diff();
+                return Ok(());
+            }
+            found => found?,
         };
-        self.properties(CommentTarget::Type(range.id()))
-            .subtype_diff = Some(stored);
+        if found.result.0 != Type::Float8 {
+            let message = format!(
+                "range subtype diff function {} must return type double precision",
+                name.path.join(".")
+            );
+            return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
+        }
+        match found.callee {
+            Callee::BuiltIn(id) => {
+                self.properties(CommentTarget::Type(range.id()))
+                    .subtype_diff = Some(id);
+            }
+            Callee::Routine(_) => self.note_lost_subtype_diff(),
+        }
         Ok(())
     }
 
-    /// Drops the range types whose `subtype_diff` is this routine.
-    pub(crate) fn drop_ranges_using(&mut self, function: ObjectId) -> Result<()> {
-        let stored = Some(routine::stored_name(function));
-        let schema = &self.schema;
-        let ranges = schema.types.values().filter(|user_type| {
-            matches!(user_type.defined.shape, Shape::Range(_))
-                && schema
-                    .properties_of(CommentTarget::Type(user_type.id()))
-                    .subtype_diff
-                    == stored
-        });
-        let ranges: Vec<_> = ranges.map(|range| range.ty()).collect();
-        for range in ranges {
-            let object = format!("type {}", self.type_display_name(&range));
-            self.notices.push(StatementNotice::Cascade(object));
-            self.remove_types(&[range], "", true)?;
-        }
-        Ok(())
+    fn note_lost_subtype_diff(&mut self) {
+        let message = "subtype_diff is not kept, since it is no built-in function of pyql";
+        self.notices.push(StatementNotice::Info(message.to_owned()));
     }
 
     fn create_constructors(&mut self, range: &UserType, bound: &Type) -> Result<()> {

@@ -162,7 +162,6 @@ impl Parser<'_> {
                     LikeOption::Constraints,
                     LikeOption::Identity,
                     LikeOption::Indexes,
-                    LikeOption::Statistics,
                 ],
                 "defaults" => &[LikeOption::Defaults],
                 "constraints" => &[LikeOption::Constraints],
@@ -170,8 +169,7 @@ impl Parser<'_> {
                 "indexes" => &[LikeOption::Indexes],
                 "comments" => &[LikeOption::Comments],
                 "storage" => &[LikeOption::Storage],
-                "statistics" => &[LikeOption::Statistics],
-                "compression" => &[],
+                "statistics" | "compression" => &[],
                 "generated" => &[LikeOption::Generated],
                 _ => return self.unexpected(),
             };

@@ -55,16 +55,20 @@ impl Parser<'_> {
         self.expect_keyword("on")?;
         let kind = match self.take_one_of(&["types", "schemas"]) {
             Some("types") if grant.is_revoke => return self.unsupported("REVOKE on types"),
-            Some("types") => Kind::Type,
-            Some(_) => Kind::Namespace,
-            None => self.plural_kind()?,
+            // Everybody may use all types.
+            Some("types") => None,
+            Some(_) => Some(Kind::Namespace),
+            None => Some(self.plural_kind()?),
         };
         self.grantees(&mut grant)?;
-        Ok(privileges(PrivilegeStatement::Defaults {
-            owners,
-            schemas,
-            kind,
-            grant,
+        let tag = "ALTER DEFAULT PRIVILEGES";
+        Ok(kind.map_or(Statement::Nothing { tag }, |kind| {
+            privileges(PrivilegeStatement::Defaults {
+                owners,
+                schemas,
+                kind,
+                grant,
+            })
         }))
     }
 

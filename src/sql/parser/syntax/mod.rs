@@ -208,4 +208,9 @@ pub enum Statement {
     Call(Box<Call>, Location),
     /// `VACUUM`, `ANALYZE`, `CHECKPOINT`, `REINDEX` or `CLUSTER`.
     Maintenance(Box<Maintenance>),
+    /// A statement that is accepted without effect.
+    Nothing {
+        /// The command tag that the client receives.
+        tag: &'static str,
+    },
 }

@@ -62,8 +62,6 @@ pub enum LikeOption {
     Identity,
     /// `INCLUDING INDEXES`, which includes keys and unique constraints.
     Indexes,
-    /// `INCLUDING STATISTICS`, which means the objects of CREATE STATISTICS.
-    Statistics,
 }
 
 /// A new column, such as `id int NOT NULL`.

@@ -24,7 +24,6 @@ use super::catalog_oid::{
     OPERATOR_CLASS, POLICY, RULE, TRIGGER, TYPE,
 };
 use super::extension::members;
-use super::packed::subtype_diff;
 use super::partition::links;
 use crate::object::{self, CatalogIndex};
 use crate::relation::SparseRows;
@@ -375,12 +374,6 @@ impl Dependencies<'_> {
             }
             match &user.defined.shape {
                 Shape::Domain(over) => self.on_type(own, over.oid()),
-                Shape::Range(_) => {
-                    let function = subtype_diff(self.view, user.id());
-                    if let Some(function) = function.filter(|oid| *oid >= FIRST_USER_OID) {
-                        self.add(own, (FUNCTION, function, 0), NORMAL);
-                    }
-                }
                 Shape::Multirange(range) => self.add(own, (TYPE, range.oid(), 0), INTERNAL),
                 _ => {}
             }
@@ -497,10 +490,6 @@ impl Dependencies<'_> {
             for (class, id) in members(name) {
                 self.add((class, id, 0), own, MEMBER);
             }
-        }
-        for listed in view.configuration_tables.iter() {
-            let extension = (EXTENSION, listed.extension.0, 0);
-            self.add((CLASS, listed.table.id.0, 0), extension, MEMBER);
         }
         let schema = Namespace::Pyql.oid();
         let relations = object::relations(view).filter(|relation| relation.namespace() == schema);

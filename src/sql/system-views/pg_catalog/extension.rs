@@ -6,16 +6,15 @@ use pyql_catalog::named::ObjectKind;
 use pyql_catalog::routine::Language;
 use pyql_expression::function::search::dictionary::{UNACCENT, UNACCENT_OID};
 use pyql_expression::function::{oids, registry};
-use pyql_types::{Row, Type, Value};
+use pyql_types::{Row, Value};
 
 use super::catalog_oid::{
     EXTENSION, FUNCTION, LANGUAGE, OPERATOR, OPERATOR_CLASS, OPERATOR_FAMILY,
 };
 use crate::CatalogView;
-use crate::configuration::is_dump;
 use crate::object::SYSTEM_ROLE;
 use crate::relation::SparseRows;
-use crate::value::{list, oid, optional};
+use crate::value::{oid, optional};
 
 pub(super) fn extensions(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
@@ -25,35 +24,21 @@ pub(super) fn extensions(view: &CatalogView) -> SparseRows {
         "extnamespace",
         "extrelocatable",
         "extversion",
-        "extconfig",
-        "extcondition",
     ];
-    // Only pg_dump needs the own extension. Other programs would write it into schemas that PostgreSQL
-    // cannot load.
-    let is_dump = is_dump(&view.context);
+    // Only pg_dump needs the own extension, and it has an empty search path. Other programs would
+    // write it into schemas that PostgreSQL cannot load.
+    let is_dump = view
+        .context
+        .settings
+        .search_path
+        .iter()
+        .all(String::is_empty);
     let shown = view
         .schema
         .all_extensions()
         .filter(|extension| is_dump || extension.1.id.0 != OWN_EXTENSION);
     let rows = shown.map(|(name, extension)| {
         let is_created = view.schema.extensions.contains_key(name);
-        let tables = view.configuration_tables.iter();
-        let (oids, conditions): (Vec<_>, Vec<_>) = tables
-            .filter(|listed| listed.extension == extension.id)
-            .map(|listed| {
-                (
-                    oid(listed.table.id.0),
-                    Value::text(listed.condition.as_str()),
-                )
-            })
-            .unzip();
-        let array = |element: Type, values: Vec<Value>| {
-            if values.is_empty() {
-                Value::Null
-            } else {
-                list(element, values)
-            }
-        };
         vec![
             oid(extension.id.0),
             Value::text(name),
@@ -65,8 +50,6 @@ pub(super) fn extensions(view: &CatalogView) -> SparseRows {
             oid(extension.namespace.oid()),
             Value::Bool(is_created),
             Value::text(extension.version(name)),
-            array(Type::Oid, oids),
-            array(Type::Text, conditions),
         ]
     });
     SparseRows::new(COLUMNS, rows.collect())

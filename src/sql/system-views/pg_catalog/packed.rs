@@ -1,7 +1,6 @@
 //! The range types and the objects of text search.
 
 use pyql_catalog::named::ObjectKind;
-use pyql_catalog::routine;
 use pyql_catalog::schema::{CommentTarget, FIRST_USER_OID, Namespace};
 use pyql_expression::deparse::identifier;
 use pyql_expression::function::search::configuration;
@@ -49,13 +48,16 @@ pub(crate) fn ranges(view: &CatalogView) -> SparseRows {
                 .own_range()
                 .filter(|range| **range != multirange)?;
             let bound = range.kind()?.subtype()?.ty();
+            let on = CommentTarget::Type(ObjectId(range.oid()));
+            let difference = view.schema.properties_of(on).subtype_diff;
+            let difference = difference.and_then(|id| registry::by_sql_id(&id));
             let oids = [
                 range.oid(),
                 bound.oid(),
                 multirange.oid(),
                 pg_type::operator_class(&bound),
                 0,
-                subtype_diff(view, ObjectId(range.oid())).unwrap_or(0),
+                difference.map_or(0, |function| oids::of(&function)),
             ];
             Some(oids.map(oid).to_vec())
         });
@@ -63,17 +65,6 @@ pub(crate) fn ranges(view: &CatalogView) -> SparseRows {
         COLUMNS,
         Subtype::ALL.into_iter().map(row).chain(own).collect(),
     )
-}
-
-/// The oid of the `subtype_diff` of a range type.
-pub(super) fn subtype_diff(view: &CatalogView, range: ObjectId) -> Option<u32> {
-    let properties = view.schema.properties_of(CommentTarget::Type(range));
-    let stored = properties.subtype_diff?;
-    match (routine::stored_id(&stored), registry::by_sql_id(&stored)) {
-        (Some(routine), _) => Some(routine.0),
-        (None, Some(function)) => Some(oids::of(&function)),
-        (None, None) => oids::named(&stored).pop(),
-    }
 }
 
 /// The oid, the name and the namespace of each configuration.

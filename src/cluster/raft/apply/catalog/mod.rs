@@ -169,9 +169,6 @@ impl CatalogMachine {
             CatalogCommand::ApiKeys(change) => {
                 Arc::make_mut(&mut self.catalog).change_api_keys(change)?;
             }
-            CatalogCommand::Proxied(change) => {
-                Arc::make_mut(&mut self.catalog).change_proxied(change);
-            }
             CatalogCommand::Roles(change) => self.change_roles(change)?,
             CatalogCommand::Defaults(of, change) => {
                 Arc::make_mut(&mut self.catalog).change_defaults(*of, change)?;
@@ -386,7 +383,6 @@ impl CatalogMachine {
         Arc::make_mut(&mut self.catalog).forget_api_keys(|key| key.user == id);
         self.joins_mut().forget_tokens(id);
         self.joins_mut().consents.retain(|used| used.user != id);
-        self.joins_mut().released.retain(|old| old.owner != id);
         let shared: Vec<ClusterId> = self
             .catalog
             .clusters

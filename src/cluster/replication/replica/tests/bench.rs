@@ -261,7 +261,6 @@ impl CopyEndpoint for Fake {
             schema: Arc::default(),
             file: CopyFile::borrowed(PathBuf::from(self.rows.lock().to_string())),
             term: None,
-            permit: None,
         })
     }
 
@@ -562,25 +561,6 @@ impl Bench {
         };
         let made = self.change(vec![SchemaChange::CreateTable(table)]).await;
         assert!(made.result.is_ok());
-    }
-
-    /// Makes a replica an external one, as far as the log knows.
-    pub(super) async fn make_external(&self, id: ReplicaId) {
-        let agent = pyql_catalog::Agent {
-            address: "db:8081".to_owned(),
-            engine: EngineKind::Sqlite,
-            token: String::new(),
-            place: None,
-        };
-        let command = Command::AddReplica {
-            cluster: CLUSTER,
-            id,
-            endpoint: self.replicas.replica(id).expect("it exists").endpoint,
-            location: ReplicaLocation::Remote(agent),
-            is_imported: false,
-        };
-        let logged = self.replicas.log.propose(command).await;
-        assert_eq!(logged.expect("it leads").answer.refused, None);
     }
 
     /// Makes a replica the serving source of the data cluster.

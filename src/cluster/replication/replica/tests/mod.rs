@@ -5,8 +5,6 @@ mod bench;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use pyql_catalog::life::Departure;
-use pyql_catalog::permit::Permit;
 use pyql_raft::command::Command;
 use pyql_types::Value;
 use pyql_types::id::{SchemaVersion, TableId};
@@ -245,7 +243,7 @@ fn without_a_proof_no_lease_is_granted() {
                     bench.replicas.leases().grant(&handle, Index(0)).is_some(),
                     proves
                 );
-                handle.update(|status| status.lease.begin_exit());
+                handle.update(|status| status.leaving = Some(Leaving::Held));
                 assert!(
                     bench.replicas.leases().grant(&handle, Index(0)).is_none(),
                     "it leaves"
@@ -271,7 +269,7 @@ fn truncation_keeps_entries_that_replicas_need() {
         );
         let handle = &bench.replicas.handles()[1];
         handle.update(|status| {
-            if let Some(position) = status.deliveries.position_mut() {
+            if let Some(position) = &mut status.position {
                 position.durable = Index(3);
             }
         });
@@ -279,7 +277,7 @@ fn truncation_keeps_entries_that_replicas_need() {
             bench.replicas.retention().truncation_index(reach),
             Some(Index(3))
         );
-        handle.update(|status| status.deliveries.forget_position());
+        handle.update(|status| status.position = None);
         assert_eq!(
             bench.replicas.retention().truncation_index(reach),
             None,
@@ -287,6 +285,7 @@ fn truncation_keeps_entries_that_replicas_need() {
         );
         // The replica is out of sync for longer than its part of the log is
         // kept.
+        let out = ReplicaState::OutOfSync;
         bench.fakes[1].inject(InjectedFaults {
             fails: true,
             silent: true,
@@ -295,16 +294,9 @@ fn truncation_keeps_entries_that_replicas_need() {
         let logged = bench
             .replicas
             .in_sync_set()
-            .log_out_of_sync(handle.id, "a test".to_owned());
+            .log_state(handle.id, out, None, false, None);
         assert!(logged.await);
-        handle.update(|status| {
-            let mut position = bench.fakes[1].position.lock().clone();
-            position.applied = Index(3);
-            status
-                .deliveries
-                .note_position(position, bench.runtime.now());
-            status.deliveries.forget_position();
-        });
+        handle.update(|status| status.last_reported = Some(Index(3)));
         reach.end = applied;
         assert_eq!(
             bench.replicas.retention().truncation_index(reach),
@@ -419,14 +411,14 @@ fn only_in_sync_replicas_get_leases() {
         // An incarnation that is not in the log.
         let changes: [fn(&mut ReplicaStatus); 4] = [
             |status| {
-                if let Some(position) = status.deliveries.position_mut() {
+                if let Some(position) = &mut status.position {
                     position.incarnation = Incarnation(1);
                 }
             },
-            |status| status.deliveries.forget_position(),
-            |status| status.lease.forget_request(),
+            |status| status.position = None,
+            |status| status.lease_request = None,
             |status| {
-                if let Some(position) = status.deliveries.position_mut() {
+                if let Some(position) = &mut status.position {
                     position.applied = Index(0);
                 }
             },
@@ -439,16 +431,17 @@ fn only_in_sync_replicas_get_leases() {
         }
         assert!(grants(&handles[0]));
         // Quarantined replicas are not repaired.
+        let out = ReplicaState::Quarantined;
         let logged = bench
             .replicas
             .in_sync_set()
-            .log_quarantined(handles[0].id, "a test".to_owned());
+            .log_state(handles[0].id, out, None, false, None);
         assert!(logged.await);
         assert!(!grants(&handles[0]), "it is out of sync");
         // A replica that got no lease from this leader may have one from the
         // previous leader.
         let never = &handles[1];
-        never.update(|status| status.lease = GrantedLease::default());
+        never.update(|status| status.lease_granted_at = None);
         bench.fakes[1].inject(InjectedFaults {
             keeps_lease: true,
             ..InjectedFaults::default()
@@ -551,7 +544,7 @@ fn damage_does_not_spread_by_a_copy() {
         bench.replicas.verifier().verify().await;
         damage(bench, &[2]);
         let handle = &bench.replicas.handles()[0];
-        handle.update(|status| status.rows.demand_copy());
+        handle.update(|status| status.must_copy = true);
         let out = bench
             .replicas
             .in_sync_set()
@@ -616,14 +609,6 @@ async fn edit_source(bench: &mut Bench, slow: Duration) -> Arc<ReplicaHandle> {
     source
 }
 
-/// Logs the permit for the repair of a source that is out of sync.
-async fn log_permit(bench: &Bench, source: &ReplicaHandle) {
-    let definition = bench.replicas.definition().expect("it is there");
-    let permit = Permit::for_repair(&definition.replicas[&source.id], &definition.schema);
-    let logged = bench.replicas.permits().log(permit).await;
-    logged.expect("the source is being repaired");
-}
-
 #[test]
 fn late_comparison_does_not_lift_a_quarantine() {
     simulate(3, async |bench| {
@@ -645,7 +630,8 @@ fn repair_of_a_source_survives_the_failure_of_an_earlier_attempt() {
         let source = edit_source(bench, Duration::from_millis(400)).await;
         assert_eq!(bench.states()[2], ReplicaState::OutOfSync);
 
-        let requested = bench.replicas.permits().order_repair(&source);
+        source.update(|status| status.may_overwrite = true);
+        let requested = bench.replicas.in_sync_set().request_repair(source.id, true);
         requested.await.expect("the owner may ask");
 
         bench.await_all_in_sync().await;
@@ -662,11 +648,11 @@ fn source_that_has_just_caught_up_is_copied_if_its_owner_asks() {
         bench.settle().await;
         assert_eq!(bench.states()[2], ReplicaState::CatchingUp);
 
-        log_permit(bench, &source).await;
+        source.update(|status| status.may_overwrite = true);
         drop(deciding);
 
         bench.await_all_in_sync().await;
-        assert!(source.status().repairs.copied_from().is_some());
+        assert!(source.status().copied_from.is_some());
         assert!(bench.replicas.is_protected(&source));
     });
 }
@@ -676,88 +662,32 @@ fn permission_ends_if_there_is_nothing_to_copy_from() {
     simulate(3, async |bench| {
         let source = take_out_source(bench, InjectedFaults::default()).await;
         for other in &bench.replicas.handles()[..2] {
-            other.update(|status| status.rows.note_lost());
+            other.update(|status| status.lost = true);
         }
 
-        let ordered = bench.replicas.permits().order_repair(&source);
-        ordered.await.expect("the owner may ask");
+        source.update(|status| status.may_overwrite = true);
+        let mut applied = bench.replicas.log.applied();
+        while bench.states()[2] == ReplicaState::OutOfSync {
+            applied.changed().await.expect("the log is open");
+        }
 
+        assert!(bench.replicas.is_protected(&source));
         bench.await_all_in_sync().await;
-        assert!(bench.replicas.is_protected(&source));
-        assert_eq!(source.status().repairs.copied_from(), None);
-    });
-}
-
-/// It would let a later repair overwrite the source without its owner.
-#[test]
-fn log_keeps_no_permit_for_a_source_in_sync() {
-    simulate(3, async |bench| {
-        let source = bench.replicas.handles()[2].clone();
-        bench.make_source(source.id).await;
-        let definition = bench.replicas.definition().expect("it is there");
-        let permit = Permit::for_repair(&definition.replicas[&source.id], &definition.schema);
-
-        assert!(bench.replicas.permits().log(permit).await.is_err());
-
-        assert!(bench.replicas.is_protected(&source));
+        assert_eq!(source.status().copied_from, None);
     });
 }
 
 #[test]
 fn permission_ends_if_the_source_is_ahead_of_the_log() {
     simulate(3, async |bench| {
-        let source = edit_source(bench, Duration::from_millis(400)).await;
+        let source = take_out_source(bench, InjectedFaults::default()).await;
         let end = source.applied();
 
-        log_permit(bench, &source).await;
-        source.update(|status| status.rows.hold_ahead_of(end));
+        source.update(|status| (status.may_overwrite, status.ahead_of) = (true, Some(end)));
         bench.settle().await;
 
         assert_eq!(bench.states()[2], ReplicaState::Quarantined);
         assert!(bench.replicas.is_protected(&source));
-    });
-}
-
-#[test]
-fn leaving_replica_gets_nothing_and_replays_the_log_if_it_stays() {
-    simulate(3, async |bench| {
-        let replicas = bench.replicas.clone();
-        let set = replicas.in_sync_set();
-        let mirror = replicas.handles()[2].clone();
-        bench.make_external(mirror.id).await;
-
-        set.depart(mirror.id, Departure::Leave).await.unwrap();
-        let left_at = bench.fakes[2].position.lock().clone();
-        assert!(bench.write().await.0 < Duration::from_millis(100));
-        bench.settle().await;
-        assert_eq!(bench.states()[2], ReplicaState::Leaving);
-        assert_eq!(bench.fakes[2].position.lock().checksum, left_at.checksum);
-        assert!(replicas.leases().grant(&mirror, Index(0)).is_none());
-
-        set.depart(mirror.id, Departure::Stay).await.unwrap();
-        bench.await_all_in_sync().await;
-        let back_at = bench.fakes[2].position.lock().clone();
-        assert_eq!(back_at.checksum, left_at.checksum + 1);
-        // A copy begins a new incarnation.
-        assert_eq!(back_at.incarnation, left_at.incarnation);
-    });
-}
-
-#[test]
-fn nothing_brings_a_released_replica_back() {
-    simulate(3, async |bench| {
-        let set = bench.replicas.in_sync_set();
-        let mirror = bench.replicas.handles()[2].id;
-        bench.make_external(mirror).await;
-        for step in [Departure::Leave, Departure::Release] {
-            set.depart(mirror, step).await.unwrap();
-        }
-
-        assert!(set.depart(mirror, Departure::Stay).await.is_err());
-        assert!(set.request_repair(mirror, true).await.is_err());
-        set.start_taking_out(mirror, "a late comparison", true);
-        bench.settle().await;
-        assert_eq!(bench.states()[2], ReplicaState::Released);
     });
 }
 

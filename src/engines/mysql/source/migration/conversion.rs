@@ -5,13 +5,12 @@ use pyql_db_server::connection::{Result, table_of};
 use pyql_engine::StorageError;
 use pyql_source::conversion::RowConversion;
 use pyql_source::engine::{Catalog, Queries};
-use pyql_source::layout::{Assignment, Layout, StoredColumn};
+use pyql_source::layout::{Assignment, StoredColumn};
 use pyql_source::migration::Migration;
 use pyql_types::name::joined;
 use pyql_types::{Type, Value};
 
 use super::plan::TablePlan;
-use crate::ownership::proof;
 use crate::source::connection::{SYNTAX, SourceConnection};
 use crate::source::values;
 
@@ -60,7 +59,15 @@ async fn fill_rows(
     let mut select = layout.select();
     if pass == Pass::Missed {
         columns.push(StoredColumn::plain("", Type::Text));
-        select = missed_rows(&layout, &successors);
+        let empty = successors
+            .iter()
+            .map(|(_, own)| format!("{} IS NULL", own.name));
+        select = format!(
+            "SELECT {}, {digest} AS _pyql_digest FROM {} WHERE {}",
+            layout.select_list(),
+            layout.name,
+            empty.collect::<Vec<_>>().join(" AND ")
+        );
     }
     // An open query would lock a table without transactions against the writer.
     if !layout.has_transactions {
@@ -68,12 +75,11 @@ async fn fill_rows(
     }
     reader.run(SYNTAX.begin_read).await?;
     Queries::open(&mut reader, &select, &columns.into()).await?;
-    let proof = proof(&table.states[0].name, writer.config.shard, true);
     let session = writer.session().await?;
     while let rows = reader.next().await?
         && !rows.is_empty()
     {
-        let mut updates = vec![SYNTAX.begin_write.to_owned(), proof.clone()];
+        let mut updates = vec![SYNTAX.begin_write.to_owned()];
         for mut row in rows {
             // Equal rows without a key get equal values.
             let condition = match row.split_off(layout.columns.len()).first() {
@@ -103,20 +109,6 @@ async fn fill_rows(
         session.run("COMMIT").await?;
     }
     reader.run("COMMIT").await.map(drop)
-}
-
-/// The query for the rows whose successors are all still empty, each with its digest.
-fn missed_rows(layout: &Layout, successors: &[(usize, StoredColumn)]) -> String {
-    let empty = successors
-        .iter()
-        .map(|(_, column)| format!("{} IS NULL", column.name));
-    format!(
-        "SELECT {}, {} AS _pyql_digest FROM {} WHERE {}",
-        layout.select_list(),
-        layout.digest(),
-        layout.name,
-        empty.collect::<Vec<_>>().join(" AND ")
-    )
 }
 
 fn unfit(column: &str) -> StorageError {

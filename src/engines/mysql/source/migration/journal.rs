@@ -4,21 +4,18 @@
 
 use std::collections::BTreeMap;
 
-use pyql_base::error::{Error, SqlState};
 use pyql_db_server::connection::Result;
 use pyql_engine::StorageError;
 use pyql_source::engine::Queries;
-use pyql_source::migration::{JOURNAL, Settled};
+use pyql_source::migration::JOURNAL;
 use pyql_source::state;
 use pyql_types::id::TableId;
 use pyql_types::name::quote;
 use serde::{Deserialize, Serialize};
 
 use super::definition::{Definition, PartKind};
-use super::transition::{Alteration, Transition, reference_statements};
-use super::{
-    DROPPED_COLUMN, NEW_COLUMN, alter_all, as_refusal, rename, run_all, run_alter, run_on,
-};
+use super::transition::{Transition, reference_statements, renaming};
+use super::{DROPPED_COLUMN, MOVED_TABLE, NEW_COLUMN, as_refusal, run_all, run_alter};
 use crate::source::connection::SourceConnection;
 use crate::source::fence;
 
@@ -119,7 +116,7 @@ impl Journal {
     pub(super) async fn complete(&self, connection: &mut SourceConnection) -> Result<()> {
         for (table, name) in self.located(connection).await? {
             let statement = if table.is_dropped {
-                Some((name.clone(), format!("DROP TABLE {}", quote(&name))))
+                Some(format!("DROP TABLE {}", quote(&name)))
             } else {
                 let from = &Definition::read(connection.session().await?, &name).await?;
                 let hidden = from
@@ -127,26 +124,22 @@ impl Journal {
                     .iter()
                     .filter(|own| own.name.starts_with(DROPPED_COLUMN));
                 let clauses = hidden.map(|own| format!("DROP COLUMN {}", quote(&own.name)));
-                Transition { from, to: from }.alteration(clauses.collect())
+                Transition { from, to: from }.statement(clauses.collect())
             };
-            // Only something hidden stays, which the source can serve with.
-            if let Some((statement, error)) =
-                first_refused(connection, Vec::from_iter(statement)).await?
-            {
-                tracing::error!(%error, statement, "the source refuses a statement that ends a migration: run it there yourself");
-            }
+            run_or_skip(connection, statement).await?;
         }
         Ok(())
     }
 
     /// See [`pyql_source::migration::Migrator::undo`].
-    pub(super) async fn undo(&self, connection: &mut SourceConnection) -> Result<Settled> {
+    pub(super) async fn undo(&self, connection: &mut SourceConnection) -> Result<bool> {
         let located = self.located(connection).await?;
         let names: Vec<_> = located
             .iter()
             .map(|(table, name)| [&**name, &table.states[0].name])
             .collect();
-        rename(connection, &names).await?;
+        let renaming = renaming(&names, &connection.syntax().own(MOVED_TABLE));
+        run_all(connection, renaming.as_slice()).await?;
 
         // A foreign key that is added again can replace its index, which the second round restores.
         for _ in 0..2 {
@@ -158,13 +151,9 @@ impl Journal {
             let serves = pairs
                 .iter()
                 .all(|[found, old]| takes_all_rows(found, old, is_mariadb));
-            return match error {
-                _ if !serves => Err(error),
-                _ if is_final(&error) => Ok(Settled::Refused(as_refusal(error))),
-                _ => Ok(Settled::Locked),
-            };
+            return if serves { Ok(false) } else { Err(error) };
         }
-        Ok(Settled::Whole)
+        Ok(true)
     }
 
     /// The present and the old definition of each old table, once the tables have their old names.
@@ -188,23 +177,18 @@ impl Journal {
             .iter()
             .map(|[from, to]| Transition { from, to })
             .collect();
-        let [drops, additions] = reference_statements(&all);
+        let [mut drops, additions] = reference_statements(&all);
         let new = self.tables.values().filter(|table| table.is_new);
-        let new: Vec<_> = new
-            .map(|table| format!("DROP TABLE IF EXISTS {}", quote(&table.states[0].name)))
-            .collect();
+        drops.extend(
+            new.map(|table| format!("DROP TABLE IF EXISTS {}", quote(&table.states[0].name))),
+        );
         // One table that stays locked must not keep the others from getting their columns back.
-        let mut done = alter_all(connection, drops).await;
-        if done.is_ok() {
-            done = run_all(connection, &new).await;
-        }
+        let mut done = run_all(connection, &drops).await;
         for table in all {
             done = done.and(restore_table(connection, table, is_mariadb).await);
         }
-        if done.as_ref().is_err_and(|error| !is_final(error)) {
-            return done;
-        }
-        done.and(add_again(connection, additions).await)
+        done?;
+        run_or_skip(connection, additions).await
     }
 }
 
@@ -217,13 +201,12 @@ async fn restore_table(
     let clauses = table.ordering_clauses(is_mariadb);
     let whole = if is_mariadb {
         // Old rows may violate a check, as they did before.
-        let unchecked = table.alteration(clauses).map(|(name, sql)| {
-            (
-                name,
-                format!("SET STATEMENT check_constraint_checks = 0 FOR {sql}"),
-            )
-        });
-        alter_all(connection, Vec::from_iter(unchecked)).await
+        let unchecked = |sql| format!("SET STATEMENT check_constraint_checks = 0 FOR {sql}");
+        run_all(
+            connection,
+            table.statement(clauses).map(unchecked).as_slice(),
+        )
+        .await
     } else {
         run_alter(connection, table, clauses).await
     };
@@ -239,39 +222,25 @@ async fn restore_table(
     run_alter(connection, first, first.clauses(is_mariadb)).await?;
     let others: Vec<_> = added
         .iter()
-        .filter_map(|part| table.alteration(vec![format!("ADD {part}")]))
+        .filter_map(|part| table.statement(vec![format!("ADD {part}")]))
         .collect();
-    add_again(connection, others).await
+    run_or_skip(connection, others).await
 }
 
-/// Adds as many of the old indexes and constraints as the server takes. If it refuses one, the journal
-/// must stay, since nothing else has that definition.
-async fn add_again(connection: &mut SourceConnection, statements: Vec<Alteration>) -> Result<()> {
-    let Some((statement, error)) = first_refused(connection, statements).await? else {
-        return Ok(());
-    };
-    let message = format!(
-        "to undo a failed migration, the source must run {statement}, which it refuses ({error}). Remove that cause, \
-         or give the statement up by running this in the source: DELETE FROM {} WHERE name = '{JOURNAL}'",
-        connection.syntax().own("source").replace('"', "`")
-    );
-    let error = Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
-    Err(StorageError::rejected(error))
-}
-
-/// Runs statements that the source can serve without, and returns the first that the server refuses.
-async fn first_refused(
+/// Runs statements that the source can serve without. One that the server refuses is left to the owner.
+async fn run_or_skip(
     connection: &mut SourceConnection,
-    statements: Vec<Alteration>,
-) -> Result<Option<(String, StorageError)>> {
-    let mut refused = None;
-    for (table, statement) in statements {
-        match run_on(connection, &table, &statement).await {
-            Err(error) if is_final(&error) => refused = refused.or(Some((statement, error))),
-            done => done?,
+    statements: impl IntoIterator<Item = String>,
+) -> Result<()> {
+    for statement in statements {
+        match connection.run(&statement).await {
+            Err(error) if is_final(&error) => {
+                tracing::error!(%error, statement, "the source refuses a statement that ends a migration: run it there yourself");
+            }
+            done => drop(done?),
         }
     }
-    Ok(refused)
+    Ok(())
 }
 
 /// Whether the server would refuse a statement again, unlike one that has met a lock or a full disk.

@@ -26,19 +26,18 @@ use pyql_db_server::connection::Result;
 use pyql_engine::StorageError;
 use pyql_macros::boxed_async;
 use pyql_source::engine::{Queries, Translation, untranslatable};
-use pyql_source::migration::{JOURNAL, Migration, Migrator, Settled};
+use pyql_source::migration::{JOURNAL, Migration, Migrator};
 use pyql_source::state;
 use pyql_types::name::{joined, quote};
 
 use self::definition::Definition;
 use self::journal::{Journal, JournaledTable};
 use self::plan::TablePlan;
-use self::transition::{Alteration, COPY, Transition, reference_statements, renaming};
+use self::transition::{COPY, Transition, reference_statements, renaming};
 use super::connection::SourceConnection;
 use super::fence;
 use crate::errors::{NOT_INSTANT, TRANSIENT, error_number, is_among};
 use crate::index_build::adopting;
-use crate::ownership::proof;
 use crate::requirements::is_denied;
 use crate::session::Session;
 
@@ -90,7 +89,7 @@ impl Migrator for SourceConnection {
         Journal::load(self).await?.complete(self).await
     }
 
-    async fn undo(&mut self) -> Result<Settled> {
+    async fn undo(&mut self) -> Result<bool> {
         Journal::load(self).await?.undo(self).await
     }
 
@@ -152,13 +151,12 @@ async fn make(
     if !drops.is_empty() {
         check_may_refer(connection).await?;
     }
-    alter_all(connection, drops).await?;
+    run_all(connection, &drops).await?;
     for table in tables {
         alter(connection, table.stage(1)).await?;
         alter(connection, table.stage(2)).await?;
     }
-    run_all(connection, &creations).await?;
-    alter_all(connection, additions).await?;
+    run_all(connection, &[creations, additions].concat()).await?;
     if migration.steps().any(|step| step.before.is_restoring()) {
         keep_index_names(connection, tables).await?;
     }
@@ -166,10 +164,14 @@ async fn make(
         .iter()
         .map(|table| [&*table.states[0].name, &table.name])
         .collect();
-    rename(connection, &names).await?;
+    let syntax = connection.syntax();
+    run_all(
+        connection,
+        renaming(&names, &syntax.own(MOVED_TABLE)).as_slice(),
+    )
+    .await?;
 
     // This lock keeps other sessions from undoing the migration until its transaction has ended.
-    let syntax = connection.syntax();
     let sql = format!(
         "{}; SELECT 1 FROM {} WHERE name = '{JOURNAL}' FOR UPDATE",
         syntax.begin_write,
@@ -199,8 +201,8 @@ async fn keep_index_names(connection: &mut SourceConnection, tables: &[TablePlan
                 )
             })
         });
-        let alteration = Transition { from, to }.alteration(clauses.collect());
-        alter_all(connection, Vec::from_iter(alteration)).await?;
+        let statement = Transition { from, to }.statement(clauses.collect());
+        run_all(connection, statement.as_slice()).await?;
     }
     Ok(())
 }
@@ -292,46 +294,17 @@ async fn run_alter(
     let Some(statement) = transition.statement(clauses) else {
         return Ok(());
     };
-    let table = &transition.from.name;
     if is_safe {
-        return run_on(connection, table, &statement).await;
+        return connection.run(&statement).await.map(drop);
     }
     let instant = format!("{statement}, ALGORITHM = INSTANT");
-    match run_on(connection, table, &instant).await {
+    match connection.run(&instant).await {
         Err(error) if is_among(&error, &NOT_INSTANT) => {
             let rebuilding = format!("{statement}, FORCE");
-            run_on(connection, table, &rebuilding).await
+            connection.run(&rebuilding).await.map(drop)
         }
-        done => done,
+        done => done.map(drop),
     }
-}
-
-/// Runs a statement unless the owner has put another table in the place of pyql's. DDL ends the
-/// transaction with its locks, so each statement needs a proof of its own.
-async fn run_on(connection: &mut SourceConnection, table: &str, statement: &str) -> Result<()> {
-    let proof = proof(table, connection.config.shard, true);
-    let sql = format!("{proof}; {statement}");
-    connection.run(&sql).await.map(drop)
-}
-
-async fn alter_all(connection: &mut SourceConnection, all: Vec<Alteration>) -> Result<()> {
-    for (table, statement) in all {
-        run_on(connection, &table, &statement).await?;
-    }
-    Ok(())
-}
-
-/// Gives pyql's tables the second of their names, in one statement.
-async fn rename(connection: &mut SourceConnection, names: &[[&str; 2]]) -> Result<()> {
-    let Some(statement) = renaming(names, &connection.syntax().own(MOVED_TABLE)) else {
-        return Ok(());
-    };
-    let mut statements = Vec::new();
-    for [old, _] in names.iter().filter(|[old, new]| old != new) {
-        statements.push(proof(old, connection.config.shard, true));
-    }
-    statements.push(statement);
-    connection.run(&statements.join("; ")).await.map(drop)
 }
 
 async fn run_all(connection: &mut SourceConnection, statements: &[String]) -> Result<()> {

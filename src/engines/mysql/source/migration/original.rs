@@ -9,7 +9,7 @@ use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::Result;
 use pyql_introspection::tokens::is_letter;
 use pyql_source::engine::Translation;
-use pyql_source::restore::{Restore, absence, loss};
+use pyql_source::restore::{Restore, loss};
 use pyql_types::id::TableId;
 
 use super::DROPPED_COLUMN;
@@ -64,8 +64,7 @@ pub(crate) async fn read(
     Ok(originals)
 }
 
-/// Names the indexes and checks of the dropped tables that neither pyql nor the backup has, and the
-/// triggers that the new tables will lack.
+/// Names the indexes and checks of the dropped tables that neither pyql nor the backup has.
 pub(crate) async fn losses(
     connection: &mut SourceConnection,
     restore: Restore<'_>,
@@ -76,12 +75,6 @@ pub(crate) async fn losses(
         .flat_map(|definition| definition.parts)
         .collect();
     let mut findings = Vec::new();
-    let aside = fence::triggers_aside(connection).await?;
-    for (table, original) in restore.originals(EngineKind::Mysql) {
-        let lacking = original.lacking_triggers.iter();
-        let lacking = lacking.filter(|name| aside.iter().all(|kept| kept.name != **name));
-        findings.extend(lacking.map(|name| absence("trigger", &format!("{}.{name}", table.name))));
-    }
     for table in restore.dropped() {
         let found = Definition::read(connection.session().await?, &table.name).await?;
         for part in &found.parts {

@@ -27,11 +27,6 @@ impl Transition<'_> {
         (!clauses.is_empty()).then(|| format!("ALTER TABLE {name} {}", joined(clauses)))
     }
 
-    /// The [statement](Transition::statement) with the name of its table.
-    pub(super) fn alteration(self, clauses: Vec<String>) -> Option<Alteration> {
-        Some((self.from.name.clone(), self.statement(clauses)?))
-    }
-
     /// The clauses for all but the foreign keys.
     pub(super) fn clauses(self, is_mariadb: bool) -> Vec<String> {
         [self.column_clauses(), self.part_clauses(is_mariadb, false)].concat()
@@ -214,12 +209,9 @@ impl Transition<'_> {
     }
 }
 
-/// The name of a table, and a statement that alters it.
-pub(super) type Alteration = (String, String);
-
 /// The statements that drop foreign keys before tables are altered, and those that add keys afterwards.
 /// The server refuses most changes of a column while it has a foreign key.
-pub(super) fn reference_statements(all: &[Transition<'_>]) -> [Vec<Alteration>; 2] {
+pub(super) fn reference_statements(all: &[Transition<'_>]) -> [Vec<String>; 2] {
     let mut drops = Vec::new();
     let mut additions = Vec::new();
     for table in all {
@@ -232,9 +224,9 @@ pub(super) fn reference_statements(all: &[Transition<'_>]) -> [Vec<Alteration>; 
         };
         let dropped = table.from.references.iter().filter(changes);
         let dropped = dropped.map(|key| format!("DROP FOREIGN KEY {}", quote(&key.name)));
-        drops.extend(table.alteration(dropped.collect()));
+        drops.extend(table.statement(dropped.collect()));
         let added = table.to.references.iter().filter(changes);
-        additions.extend(table.alteration(added.map(|key| format!("ADD {key}")).collect()));
+        additions.extend(table.statement(added.map(|key| format!("ADD {key}")).collect()));
     }
     [drops, additions]
 }

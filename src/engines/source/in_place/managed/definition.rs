@@ -46,14 +46,14 @@ pub(super) struct DeclaredColumn {
     pub(super) ty: String,
 }
 
-pub(in crate::in_place) struct Readable {
+pub(super) struct Readable {
     pub(super) definition: Definition,
     /// The columns of each index, by its name.
     pub(super) indexes: BTreeMap<String, String>,
-    pub(in crate::in_place) target: Target,
-    pub(in crate::in_place) table: Arc<Table>,
+    pub(super) target: Target,
+    pub(super) table: Arc<Table>,
     /// The table with the names that it has in the database.
-    pub(in crate::in_place) named: Table,
+    pub(super) named: Table,
 }
 
 impl Readable {
@@ -109,7 +109,7 @@ impl Readable {
     }
 
     /// Converts rows of the data cluster.
-    pub(in crate::in_place) fn rows(&self, syntax: &Syntax, rows: &[Row]) -> Vec<Row> {
+    pub(super) fn rows(&self, syntax: &Syntax, rows: &[Row]) -> Vec<Row> {
         let shown = |((column, stored), value): ((&Column, &StoredColumn), &Value)| match value {
             Value::Null | Value::Int(_) | Value::Bytes(_) | Value::Text(_)
                 if stored.ty == column.ty =>

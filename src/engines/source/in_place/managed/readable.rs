@@ -77,26 +77,6 @@ impl ReadableTables {
         })
     }
 
-    /// The tables that the database has, as the schema that it has applied defines them.
-    pub(in crate::in_place) async fn existing(
-        &self,
-        connection: &mut dyn Connection,
-    ) -> Result<Vec<Readable>> {
-        let mut existing = Vec::new();
-        if self.created.is_empty() {
-            return Ok(existing);
-        }
-        let stored = state::schema(connection).await?.unwrap_or_default();
-        for (id, created) in &self.created {
-            if let Some(table) = stored.table(*id)
-                && mark(connection, &created.definition.name).await? == Some(Mark::Fenced)
-            {
-                existing.push(Readable::of(connection.syntax(), table));
-            }
-        }
-        Ok(existing)
-    }
-
     /// Sets which tables there should be. A table that the source is bringing has its name already.
     pub(crate) fn want(&mut self, syntax: &Syntax, schema: &Schema, database: Uuid) {
         (self.wanted, self.adopted) = Default::default();

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pyql_catalog::EngineKind;
-use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::schema::Table;
 use pyql_db_server::connection::{Result, failed};
 use pyql_db_server::pages::Pages;
 use pyql_engine::StorageError;
@@ -150,8 +150,7 @@ impl Store {
              PRIMARY KEY (table_id, part, entry, row_key)) {options}",
             self.rows.name, self.entries.name
         );
-        connection.run(&sql).await?;
-        connection.exclude_other_roles(&Schema::empty()).await
+        connection.run(&sql).await.map(drop)
     }
 
     /// What follows FROM for the rows of a table.

@@ -65,7 +65,6 @@ impl File {
             fills: Vec::new(),
             change: change.clone(),
             changed_table: table_after(changes),
-            parameters: Vec::new(),
         }
     }
 

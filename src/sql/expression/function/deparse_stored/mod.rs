@@ -11,7 +11,7 @@ mod operator;
 mod query;
 mod statement;
 
-use pyql_catalog::schema::{Namespace, Table};
+use pyql_catalog::schema::Table;
 use pyql_catalog::stored_sql::StoredSql;
 use pyql_parser::parse;
 use pyql_parser::parse::literal;
@@ -452,22 +452,11 @@ impl Printer<'_> {
         self.mark(")");
     }
 
-    /// The row type of the table or view that a stored cast names. A built-in type hides it.
-    fn row_type(&self, ty: &TypeName) -> Option<Type> {
-        let schema = &self.context.schema;
-        match &ty.path[..] {
-            [name] if Type::named(name).is_none() => schema.row_type_named(Namespace::Public, name),
-            [namespace, name] => schema.row_type_named(schema.namespace_named(namespace)?, name),
-            _ => None,
-        }
-    }
-
     fn cast(&mut self, operand: &Expr, ty: &TypeName) {
         let defined = self
             .context
             .schema
             .stored_type(&ty.path)
-            .or_else(|| self.row_type(ty))
             .map(|stored| {
                 super::names::with_modifier(stored, ty.modifiers.first().map_or(-1, |n| *n as i32))
             })

@@ -123,10 +123,9 @@ export function removeEndpoint({ name }, replica) {
   ask({
     title: `Remove this external replica from ${name}?`,
     text: `The ${engine(replica.engine)} database at ${replica.address} keeps its tables, and gets no more writes.`,
-    fields: textField("Names in brackets of the losses that you accept, separated by commas", "accept", null, { required: false }),
     action: "Remove replica",
     isDangerous: true,
-    act: async ({ accept }, signal) =>
-      outcome(`Removed ${replica.address}.`, await sql(name, "CALL pyql.remove($1, accept => $2)", [replica.endpoint, `{${accept}}`], signal)),
+    act: async (_, signal) =>
+      outcome(`Removed ${replica.address}.`, await sql(name, "CALL pyql.remove($1)", [replica.endpoint], signal)),
   });
 }

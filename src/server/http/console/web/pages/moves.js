@@ -213,11 +213,9 @@ function remove(name, endpoint, location) {
   ask({
     title: `Remove the source of ${name}?`,
     text: `Replication to ${location} stops, and it keeps its current rows. The source and pyql then accept writes independently.`,
-    fields: textField("Names in brackets of the losses that you accept, separated by commas", "accept", null, { required: false }),
     action: "Remove",
     isDangerous: true,
-    act: async ({ accept }, signal) =>
-      outcome("The source was removed.", await sql(name, "CALL pyql.remove($1, accept => $2)", [endpoint, `{${accept}}`], signal)),
+    act: async (_, signal) => outcome("The source was removed.", await sql(name, "CALL pyql.remove($1)", [endpoint], signal)),
   });
 }
 
